@@ -2,12 +2,11 @@
 
 use crate::{Address, Error};
 use bytes::Bytes;
-use http::{Request, StatusCode, header::HOST};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http::{Request, StatusCode};
 use serde::Deserialize;
+use stator_http_client::{HttpClient, HttpOptions, read_body};
 use std::time::Duration;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 
 /// HTTP path that lists all nodes. Every node serves it on its DynamoDB port.
 const PATH: &str = "/nodes";
@@ -32,31 +31,15 @@ pub async fn fetch_nodes(address: &Address) -> Result<Option<Vec<Address>>, Erro
 }
 
 async fn fetch_nodes_without_timeout(address: &Address) -> Result<Option<Vec<Address>>, Error> {
-    let stream = TcpStream::connect(address.as_str()).await.map_err(|error| Error::unreachable(address, error))?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| Error::unreachable(address, error))?;
-    let exchange = async {
-        let request = Request::get(PATH)
-            .header(HOST, address.as_str())
-            .body(Empty::<Bytes>::new())
-            .map_err(|error| Error::unreachable(address, error))?;
-        let response = sender.send_request(request).await.map_err(|error| Error::unreachable(address, error))?;
-        if response.status() != StatusCode::OK {
-            return Ok(None);
-        }
-        // A response body that is too long or truncated is not an error, because it still shows that the server is
-        // alive.
-        let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
-        Ok(body.ok().and_then(|body| parse_nodes(&body.to_bytes())))
-    };
-    tokio::select! {
-        biased;
-        answer = exchange => answer,
-        end = connection => {
-            Err(Error::unreachable(address, end.err().map_or("connection closed".into(), |e| e.to_string())))
-        }
+    let request = Request::get(format!("http://{}{PATH}", address.as_str())).body(Bytes::new());
+    let request = request.map_err(|error| Error::unreachable(address, error))?;
+    let client = HttpClient::new(HttpOptions::default()).map_err(|error| Error::unreachable(address, error))?;
+    let response = client.send(request).await.map_err(|error| Error::unreachable(address, error))?;
+    if response.status() != StatusCode::OK {
+        return Ok(None);
     }
+    // A response body that is too long or truncated is not an error, because it still shows that the server is alive.
+    Ok(read_body(response.into_body(), BODY_BYTES_MAX).await.ok().and_then(|body| parse_nodes(&body)))
 }
 
 /// Parses `{"nodes":["host:port",...]}`. Returns `None` if the body has another format or contains no valid address.

@@ -1,5 +1,6 @@
 """`stator migrate` with moto or another cluster as the source. node/migrate tests each fault against fakes."""
 
+import hashlib
 import itertools
 import json
 import os
@@ -10,6 +11,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import boto3
 import pytest
@@ -305,6 +307,14 @@ def test_migration_reads_another_account_with_the_role_of_a_profile(moto, migrat
 
 
 @on_one_node
+def test_migration_ignores_proxy_variables(moto, migration_from, table_name):
+    moto.create(table_name, 3, view_type=None)
+    migration = migration_from(moto)
+    migration.variables |= dict.fromkeys(("HTTP_PROXY", "http_proxy", "ALL_PROXY"), "http://127.0.0.1:1")
+    assert "Copied 3 items" in migration.run("--copy-only")
+
+
+@on_one_node
 def test_migration_takes_the_source_endpoint_from_its_profile(moto, migration_from, table_name, tmp_path):
     moto.create(table_name, 3, view_type=None)
     (tmp_path / ".aws").mkdir()
@@ -322,17 +332,97 @@ def test_migration_signs_each_side_with_its_own_profile(cluster, client, table_n
     printed = json.dumps({"Version": 1, "AccessKeyId": cluster.access_key, "SecretAccessKey": cluster.secret_key})
     (tmp_path / ".aws").mkdir()
     (tmp_path / ".aws/config").write_text(
-        f"[profile process]\ncredential_process = echo '{printed}'\n[profile sso]\nsso_session = company\n"
+        f"[profile process]\ncredential_process = echo '{printed}'\n[profile login]\nlogin_session = ada\n"
         f"[profile keys]\naws_access_key_id = {cluster.access_key}\naws_secret_access_key = {cluster.secret_key}\n"
     )
     migration = Migration(Source(cluster.nodes[0].endpoint), cluster, table_name, tmp_path)
     migration.variables = {name: value for name, value in migration.variables.items() if "STATOR" not in name}
     copy = ("--copy-only", "--target-table", f"{table_name}-copy")
     assert "renew your AWS credentials" in migration.run(*copy, status=1)
-    assert "aws configure export-credentials" in migration.run(*copy, "--source-profile", "sso", status=2)
+    assert "aws configure export-credentials" in migration.run(*copy, "--source-profile", "login", status=2)
     assert "STATOR_TARGET_ACCESS_KEY_ID" in migration.run(*copy, "--source-profile", "process", status=1)
     profiles = ("--source-profile", "process", "--target-profile", "keys")
     assert "the same table" in migration.run("--verify", *profiles, status=1)
     assert "Copied 1 item." in migration.run(*copy, *profiles)
     for name in (table_name, f"{table_name}-copy"):
         client.delete_table(TableName=name)
+
+
+@pytest.fixture
+def credential_server(moto, table_name):
+    """Serves a role's key as IAM Identity Center, a container agent and EC2 do. Only its account has the table."""
+    sts = boto3.client("sts", endpoint_url=moto.endpoint, region_name=REGION, **KEYS)
+    role = sts.assume_role(RoleArn="arn:aws:iam::111111111111:role/reader", RoleSessionName="test")["Credentials"]
+    key_id, secret, token = role["AccessKeyId"], role["SecretAccessKey"], role["SessionToken"]
+    Source(moto.endpoint, {"aws_access_key_id": key_id, "aws_secret_access_key": secret}).create(table_name, 3, None)
+    sso_key = {"accessKeyId": key_id, "secretAccessKey": secret, "sessionToken": token, "expiration": 4102444800000}
+    host_key = {"AccessKeyId": key_id, "SecretAccessKey": secret, "Token": token, "Expiration": "2100-01-01T00:00:00Z"}
+    documents = {
+        "/token": json.dumps({"accessToken": "valid", "expiresIn": 3600}),
+        "/federation/credentials?role_name=reader&account_id=111111111111": json.dumps({"roleCredentials": sso_key}),
+        "/container": json.dumps(host_key),
+        "/latest/api/token": "token",
+        "/latest/meta-data/iam/security-credentials/": "reader",
+        "/latest/meta-data/iam/security-credentials/reader": json.dumps(host_key),
+    }
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            is_refused = "federation" in self.path and self.headers["x-amz-sso_bearer_token"] != "valid"
+            self.send_response(401 if is_refused else 200 if self.path in documents else 404)
+            self.send_header("x-aws-ec2-metadata-token-ttl-seconds", "21600")
+            self.end_headers()
+            self.wfile.write(b"{}" if is_refused else documents.get(self.path, "").encode())
+
+        do_POST = do_PUT = do_GET
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@on_one_node
+def test_migration_with_an_sso_profile_needs_a_login_and_renews_it(moto, migration_from, credential_server, tmp_path):
+    start_url, role = "https://company.invalid/start", "sso_account_id = 111111111111\nsso_role_name = reader\n"
+    portal = f"sso_start_url = {start_url}\nsso_region = eu-west-1\n"
+    (tmp_path / ".aws/sso/cache").mkdir(parents=True)
+    (tmp_path / ".aws/config").write_text(
+        f"[profile sso]\nsso_session = company\n{role}[sso-session company]\n{portal}[profile legacy]\n{role}{portal}"
+        "[profile chained]\nrole_arn = arn:aws:iam::111111111111:role/other\nsource_profile = sso\n"
+    )
+
+    def log_in(session, token, year=2100, **more):
+        """Writes the file that `aws sso login` leaves."""
+        path = tmp_path / f".aws/sso/cache/{hashlib.sha1(session.encode()).hexdigest()}.json"
+        path.write_text(json.dumps({"accessToken": token, "expiresAt": f"{year}-01-01T00:00:00Z"} | more))
+
+    migration = migration_from(moto)
+    migration.variables |= dict.fromkeys(("AWS_ENDPOINT_URL_SSO", "AWS_ENDPOINT_URL_SSO_OIDC"), credential_server)
+    migration.variables["AWS_ENDPOINT_URL_STS"] = moto.endpoint
+    copy = ("--copy-only", "--source-profile", "sso")
+    assert "aws sso login" in migration.run(*copy, status=1)
+    log_in("company", "revoked-token")
+    output = migration.run(*copy, status=1)
+    assert "aws sso login" in output and "revoked-token" not in output
+    registration = {"clientId": "c", "clientSecret": "s", "registrationExpiresAt": "2100-01-01T00:00:00Z"}
+    log_in("company", "expired", 2020, refreshToken="r", **registration)
+    assert "must have a Stator access key" in migration.run(*copy, "--target-profile", "sso", status=2)
+    assert "Copied 3 items" in migration.run(*copy)
+    log_in(start_url, "valid")
+    for profile in ("legacy", "chained"):
+        assert "the same 3 items" in migration.run("--verify", "--source-profile", profile)
+
+
+@on_one_node
+@pytest.mark.parametrize(
+    ("variable", "path"),
+    [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "/container"), ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "")],
+    ids=("container", "instance"),
+)
+def test_migration_without_a_key_uses_the_role_of_its_host(moto, migration_from, credential_server, variable, path):
+    migration = migration_from(moto)
+    del migration.variables["AWS_ACCESS_KEY_ID"], migration.variables["AWS_SECRET_ACCESS_KEY"]
+    migration.variables[variable] = credential_server + path
+    assert "Copied 3 items" in migration.run("--copy-only")

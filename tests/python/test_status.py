@@ -257,6 +257,7 @@ def test_status_watch_over_https_reports_node_startup(tmp_path):
         for host, trusted in [("127.0.0.1", other), ("localhost", own)]:
             done = stator("status", "--endpoint", f"https://{host}:{node.port}", AWS_CA_BUNDLE=trusted, **ROOT)
             assert done.returncode == 1 and "invalid peer certificate" in done.stderr
+            assert "set AWS_CA_BUNDLE" in done.stderr
     finally:
         watch.kill()
         node.kill()

@@ -1,96 +1,144 @@
 //! The subset of etcd's v3 API that the comparison needs: `Put`, `Range`, `Txn` and `DeleteRange` of the service
 //! `etcdserverpb.KV`.
 //!
-//! The messages are encoded by hand. They are too few and too small to justify a protobuf compiler, and hand encoding
-//! costs the load generator less CPU time.
+//! The messages declare only the fields that the benchmark uses. The tags are those of etcd's `rpc.proto`.
 
 use super::{
-    connection::EncodedRequest,
+    connection::OutgoingRequest,
     request::{Payloads, PreparedRequest},
     workload::{COLLECTION_ITEMS, Call, Presence, ReadConsistency, TRANSACTION_ITEMS},
 };
 use crate::Error;
-use bytes::{BufMut, BytesMut};
-use fastrand::Rng;
-use http::{
-    HeaderValue, Request,
-    header::{CONTENT_TYPE, TE},
-};
-use http_body_util::Full;
-use stator_client::Address;
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use prost::Message;
+use rand::rngs::SmallRng;
+use tonic::{Request, Status, client::Grpc, transport::Channel};
+use tonic_prost::ProstCodec;
 
 const PREFIX: &str = "stator-bench/";
 /// The first key that sorts after all keys starting with `PREFIX`.
 const PREFIX_END: &str = "stator-bench0";
-/// Field numbers of `PutRequest` (key, value), `RangeRequest` (key, range_end, serializable) and `DeleteRangeRequest`
-/// (key, range_end).
-const KEY: u8 = 1;
-const VALUE: u8 = 2;
-const RANGE_END: u8 = 2;
-const SERIALIZABLE: u8 = 7;
-/// Field numbers of `TxnRequest` (success) and `RequestOp` (request_put).
-const SUCCESS: u8 = 2;
-const REQUEST_PUT: u8 = 2;
+
+#[derive(Message)]
+pub struct PutRequest {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(string, tag = "2")]
+    value: String,
+}
+
+#[derive(Message)]
+pub struct RangeRequest {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(bool, tag = "7")]
+    serializable: bool,
+}
+
+#[derive(Message)]
+struct RangeResponse {
+    #[prost(message, repeated, tag = "2")]
+    kvs: Vec<KeyValue>,
+}
+
+#[derive(Message)]
+struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    value: Bytes,
+}
+
+#[derive(Message)]
+pub struct DeleteRangeRequest {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(string, tag = "2")]
+    range_end: String,
+}
+
+#[derive(Message)]
+pub struct TxnRequest {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+}
+
+#[derive(Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    request_put: Option<PutRequest>,
+}
+
+#[derive(Debug)]
+pub enum EtcdRequest {
+    Put(PutRequest),
+    Range(RangeRequest),
+    Txn(TxnRequest),
+    DeleteRange(DeleteRangeRequest),
+}
+
+impl EtcdRequest {
+    /// Returns the bytes of the keys and values that were read. `client` must be ready.
+    pub async fn send(self, client: &mut Grpc<Channel>) -> Result<usize, Status> {
+        match self {
+            EtcdRequest::Put(put) => unary(client, "/etcdserverpb.KV/Put", put).await.map(|()| 0),
+            EtcdRequest::Txn(txn) => unary(client, "/etcdserverpb.KV/Txn", txn).await.map(|()| 0),
+            EtcdRequest::DeleteRange(range) => unary(client, "/etcdserverpb.KV/DeleteRange", range).await.map(|()| 0),
+            EtcdRequest::Range(range) => {
+                let response: RangeResponse = unary(client, "/etcdserverpb.KV/Range", range).await?;
+                Ok(response.kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum())
+            }
+        }
+    }
+}
+
+async fn unary<Response: Message + Default + 'static>(
+    client: &mut Grpc<Channel>,
+    path: &'static str,
+    message: impl Message + 'static,
+) -> Result<Response, Status> {
+    Ok(client.unary(Request::new(message), PathAndQuery::from_static(path), ProstCodec::default()).await?.into_inner())
+}
 
 pub struct EtcdRequests {
     pub payloads: Payloads,
     pub item_bytes: usize,
-    pub random: Rng,
+    pub random: SmallRng,
 }
 
 impl EtcdRequests {
-    pub fn prepare(&mut self, call: Call, address: &Address) -> Result<PreparedRequest<'static>, Error> {
-        let mut message = BytesMut::with_capacity(self.item_bytes + 64);
-        match call {
-            Call::Put { key, .. } | Call::Update { key } => {
-                self.put(key, &mut message);
-                Ok(PreparedRequest { request: grpc("Put", &message, address)?, reply_bytes: 0..=usize::MAX })
+    pub fn prepare(&mut self, call: Call) -> Result<PreparedRequest, Error> {
+        let request = match call {
+            Call::Put { key, .. } | Call::Update { key } => EtcdRequest::Put(self.put(key)),
+            Call::Get { key, read, .. } => {
+                EtcdRequest::Range(RangeRequest { key: key_of(key), serializable: read == ReadConsistency::Eventual })
             }
-            Call::Get { key, read, found } => {
-                bytes_field(KEY, key_of(key).as_bytes(), &mut message);
-                if read == ReadConsistency::Eventual {
-                    message.put_slice(&[SERIALIZABLE << 3, 1]);
-                }
-                let least = if found == Presence::Always { self.item_bytes } else { 0 };
-                Ok(PreparedRequest { request: grpc("Range", &message, address)?, reply_bytes: least..=usize::MAX })
-            }
-            Call::Transact { keys } => self.transaction(keys, message, address),
+            Call::Transact { keys } => self.transaction(keys),
             Call::TransactInCollection { collection, sorts } => {
-                self.transaction(sorts.map(|sort| collection * COLLECTION_ITEMS + sort), message, address)
+                self.transaction(sorts.map(|sort| collection * COLLECTION_ITEMS + sort))
             }
-            other => Err(Error::Arguments(format!("etcd does not support {other:?}"))),
-        }
+            other => return Err(Error::Arguments(format!("etcd does not support {other:?}"))),
+        };
+        let least = if matches!(call, Call::Get { found: Presence::Always, .. }) { self.item_bytes } else { 0 };
+        Ok(PreparedRequest { request: OutgoingRequest::Grpc(request), reply_bytes: least..=usize::MAX })
     }
 
-    fn put(&mut self, key: u64, message: &mut BytesMut) {
+    fn put(&mut self, key: u64) -> PutRequest {
         let key = key_of(key);
-        bytes_field(KEY, key.as_bytes(), message);
-        let value = self.payloads.random_slice(self.item_bytes.saturating_sub(key.len()), &mut self.random);
-        bytes_field(VALUE, value.as_bytes(), message);
+        let value = self.payloads.random_slice(self.item_bytes.saturating_sub(key.len()), &mut self.random).to_owned();
+        PutRequest { key, value }
     }
 
     /// Builds an unconditional transaction that puts all `keys`.
-    fn transaction(
-        &mut self,
-        keys: [u64; TRANSACTION_ITEMS],
-        mut message: BytesMut,
-        address: &Address,
-    ) -> Result<PreparedRequest<'static>, Error> {
-        for key in keys {
-            let (mut put, mut operation) = (BytesMut::new(), BytesMut::new());
-            self.put(key, &mut put);
-            bytes_field(REQUEST_PUT, &put, &mut operation);
-            bytes_field(SUCCESS, &operation, &mut message);
-        }
-        Ok(PreparedRequest { request: grpc("Txn", &message, address)?, reply_bytes: 0..=usize::MAX })
+    fn transaction(&mut self, keys: [u64; TRANSACTION_ITEMS]) -> EtcdRequest {
+        EtcdRequest::Txn(TxnRequest { success: keys.map(|key| RequestOp { request_put: Some(self.put(key)) }).into() })
     }
 
     /// Builds a request that deletes all keys of the benchmark.
-    pub fn clear(address: &Address) -> Result<PreparedRequest<'static>, Error> {
-        let mut message = BytesMut::new();
-        bytes_field(KEY, PREFIX.as_bytes(), &mut message);
-        bytes_field(RANGE_END, PREFIX_END.as_bytes(), &mut message);
-        Ok(PreparedRequest { request: grpc("DeleteRange", &message, address)?, reply_bytes: 0..=usize::MAX })
+    pub fn clear() -> OutgoingRequest {
+        let range = DeleteRangeRequest { key: PREFIX.into(), range_end: PREFIX_END.into() };
+        OutgoingRequest::Grpc(EtcdRequest::DeleteRange(range))
     }
 }
 
@@ -98,45 +146,46 @@ fn key_of(number: u64) -> String {
     format!("{PREFIX}user{number:012}")
 }
 
-fn bytes_field(field: u8, bytes: &[u8], out: &mut BytesMut) {
-    const LENGTH_DELIMITED: u8 = 2;
-    out.put_u8(field << 3 | LENGTH_DELIMITED);
-    let mut length = bytes.len();
-    while length >= 0x80 {
-        out.put_u8((length & 0x7f) as u8 | 0x80);
-        length >>= 7;
-    }
-    out.put_u8(length as u8);
-    out.put_slice(bytes);
-}
-
-/// Builds a gRPC request with one uncompressed, length-prefixed message.
-fn grpc(method: &str, message: &[u8], address: &Address) -> Result<EncodedRequest<'static>, Error> {
-    let mut body = BytesMut::with_capacity(message.len() + 5);
-    body.put_u8(0);
-    body.put_u32(message.len() as u32);
-    body.put_slice(message);
-    Request::post(format!("http://{address}/etcdserverpb.KV/{method}"))
-        .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
-        .header(TE, HeaderValue::from_static("trailers"))
-        .body(Full::new(body.freeze()))
-        .map(|request| EncodedRequest::Grpc(Box::new(request)))
-        .map_err(|_| Error::Arguments(format!("the address {address} is not valid in a URL")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::Table;
-    use http_body_util::BodyExt;
+    use crate::{
+        connection::{Connection, Protocol, Reply},
+        test_server::TestServer,
+        workload::Table,
+    };
+    use http::Response;
+    use rand::SeedableRng;
+    use std::sync::{Arc, mpsc};
 
+    fn unavailable() -> Response<Bytes> {
+        Status::unavailable("no leader").into_http()
+    }
+
+    /// Returns the path and the body that a server receives.
     async fn bytes(call: Call) -> (String, Vec<u8>) {
-        let mut requests = EtcdRequests { payloads: Payloads::new(300), item_bytes: 300, random: Rng::with_seed(1) };
-        let address = Address::parse("127.0.0.1:2379").expect("valid address");
-        let prepared = requests.prepare(call, &address).expect("etcd supports this call");
-        let EncodedRequest::Grpc(request) = prepared.request else { panic!("expected a gRPC request for etcd") };
-        let path = request.uri().path().to_owned();
-        (path, request.into_body().collect().await.expect("whole").to_bytes().to_vec())
+        let (sender, received) = mpsc::channel();
+        let server = TestServer::start(Arc::new(move |request| {
+            sender.send((request.uri().path().to_owned(), request.body().to_vec())).expect("the test is waiting");
+            unavailable()
+        }))
+        .await;
+        let random = SmallRng::seed_from_u64(1);
+        let mut requests = EtcdRequests { payloads: Payloads::new(300), item_bytes: 300, random };
+        let request = requests.prepare(call).expect("etcd supports this call").request;
+        let mut connection = Connection::open(server.address.clone(), Protocol::Grpc).await.expect("the server runs");
+        connection.exchange(request, 0).await.expect("the server replies");
+        received.try_recv().expect("the server has received a request")
+    }
+
+    #[tokio::test]
+    async fn error_status_is_a_refusal_but_a_stopped_server_is_unreachable() {
+        let server = TestServer::start(Arc::new(|_| unavailable())).await;
+        let mut connection = Connection::open(server.address.clone(), Protocol::Grpc).await.expect("the server runs");
+        let reply = connection.exchange(EtcdRequests::clear(), 0).await;
+        assert!(matches!(&reply, Ok(Reply::Refused { status: 14, body }) if body == "no leader"), "{reply:?}");
+        drop(server);
+        connection.exchange(EtcdRequests::clear(), 0).await.expect_err("the server has stopped");
     }
 
     #[tokio::test]

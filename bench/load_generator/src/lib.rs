@@ -29,7 +29,6 @@ mod test_server;
 mod tests;
 mod worker;
 mod workload;
-mod zipf;
 
 pub use args::BenchArgs;
 pub use error::Error;

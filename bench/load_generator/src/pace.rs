@@ -4,6 +4,7 @@
 //! that was due in that second, not only for the 64 that were in flight. The times are random, like those of
 //! independent clients, because evenly spaced operations would hardly ever overlap.
 
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     sync::{
         Arc,
@@ -31,8 +32,8 @@ pub struct Schedule {
 impl Schedule {
     /// Creates a schedule with `per_second` operations per second (at least 1).
     pub fn new(per_second: u64) -> Schedule {
-        let mut random = fastrand::Rng::with_seed(SEED);
-        let mut offsets_ns: Vec<u64> = (0..per_second.max(1)).map(|_| random.u64(..SECOND_NS)).collect();
+        let mut random = SmallRng::seed_from_u64(SEED);
+        let mut offsets_ns: Vec<u64> = (0..per_second.max(1)).map(|_| random.random_range(0..SECOND_NS)).collect();
         offsets_ns.sort_unstable();
         Schedule { offsets_ns: offsets_ns.into() }
     }

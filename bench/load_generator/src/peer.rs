@@ -10,7 +10,7 @@ use super::{
     workload::{Table, Workload},
 };
 use crate::Error;
-use fastrand::Rng;
+use rand::{SeedableRng, rngs::SmallRng};
 use stator_client::{Address, Endpoints, REFRESH_INTERVAL, Router};
 use std::{
     collections::BTreeSet,
@@ -156,7 +156,7 @@ impl Peer {
     }
 
     pub fn requests(&self, seed: u64) -> Requests {
-        let (payloads, item_bytes, random) = (self.payloads.clone(), self.item_bytes, Rng::with_seed(seed));
+        let (payloads, item_bytes, random) = (self.payloads.clone(), self.item_bytes, SmallRng::seed_from_u64(seed));
         match self.api {
             Api::Dynamo => Requests::Dynamo(Box::new(DynamoRequests {
                 signed: SignedRequests::new(&self.identity),

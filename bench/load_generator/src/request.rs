@@ -1,14 +1,13 @@
-//! Encodes the benchmark's calls as wire requests. The JSON is written by hand, and signed the way an SDK signs it.
+//! Encodes the benchmark's calls as requests. The JSON comes from format strings.
 
 use super::{
-    connection::EncodedRequest,
+    connection::OutgoingRequest,
     etcd::EtcdRequests,
     signed::SignedRequests,
     workload::{BATCH_ITEMS, Call, NEAREST, Presence, ReadConsistency, TRANSACTION_ITEMS, Table},
 };
 use crate::Error;
-use fastrand::Rng;
-use stator_aws::sigv4::Signer;
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use stator_client::Address;
 use std::{fmt::Write, ops::RangeInclusive, sync::Arc};
 
@@ -31,8 +30,8 @@ pub const ITEM_BYTES_MAX: usize = 400 * 1024;
 
 /// A request that is ready to send, and the expected body length of a successful reply.
 #[derive(Debug)]
-pub struct PreparedRequest<'a> {
-    pub request: EncodedRequest<'a>,
+pub struct PreparedRequest {
+    pub request: OutgoingRequest,
     pub reply_bytes: RangeInclusive<usize>,
 }
 
@@ -43,16 +42,6 @@ pub struct Identity {
     pub secret_key: String,
     pub session_token: Option<String>,
     pub region: String,
-}
-
-impl Identity {
-    pub fn signer(&self) -> Signer {
-        let signer = Signer::new(&*self.access_key, &*self.secret_key, &*self.region);
-        match &self.session_token {
-            Some(token) => signer.with_session_token(token.as_str()),
-            None => signer,
-        }
-    }
 }
 
 /// A buffer of random alphanumeric text from which payloads are sliced. Such text parses as fast as ordinary text and
@@ -66,15 +55,15 @@ impl Payloads {
 
     pub fn new(item_bytes: usize) -> Payloads {
         const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-        let mut random = Rng::with_seed(0x5742_70d7);
-        let character = |_| char::from(ALPHABET[random.usize(..64)]);
+        let mut random = SmallRng::seed_from_u64(0x5742_70d7);
+        let character = |_| char::from(ALPHABET[random.random_range(0..64)]);
         let text: String = (0..item_bytes + Self::SPARE_BYTES).map(character).collect();
         Payloads(text.into())
     }
 
     /// Returns a random slice of `length` bytes. `length` must not exceed the item size.
-    pub fn random_slice(&self, length: usize, random: &mut Rng) -> &str {
-        let from = random.usize(..Self::SPARE_BYTES);
+    pub fn random_slice(&self, length: usize, random: &mut SmallRng) -> &str {
+        let from = random.random_range(0..Self::SPARE_BYTES);
         self.0
             .get(from..from + length)
             .expect("the buffer is ASCII and extends at least one item size past every offset")
@@ -88,10 +77,10 @@ pub enum Requests {
 }
 
 impl Requests {
-    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> Result<PreparedRequest<'_>, Error> {
+    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> Result<PreparedRequest, Error> {
         match self {
-            Requests::Dynamo(requests) => Ok(requests.prepare(call, address, now_ms)),
-            Requests::Etcd(requests) => requests.prepare(call, address),
+            Requests::Dynamo(requests) => requests.prepare(call, address, now_ms),
+            Requests::Etcd(requests) => requests.prepare(call),
         }
     }
 }
@@ -103,7 +92,7 @@ pub struct DynamoRequests {
     pub item_bytes: usize,
     /// Whether transactions carry a `ClientRequestToken`.
     pub request_tokens: bool,
-    pub random: Rng,
+    pub random: SmallRng,
 }
 
 /// The names of the benchmark's tables.
@@ -146,12 +135,9 @@ impl TableNames {
 }
 
 impl DynamoRequests {
-    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> PreparedRequest<'_> {
+    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> Result<PreparedRequest, Error> {
         let (target, body, reply_bytes) = self.json(call);
-        PreparedRequest {
-            request: EncodedRequest::Http1(self.signed.write((target, ""), &body, address, now_ms)),
-            reply_bytes,
-        }
+        Ok(PreparedRequest { request: self.signed.request(target, None, body, address, now_ms)?, reply_bytes })
     }
 
     /// Returns the request's `X-Amz-Target` and body, and the expected body length of a successful reply.
@@ -220,7 +206,7 @@ impl DynamoRequests {
     fn vector(&mut self, out: &mut String) {
         for dimension in 0..DIMENSIONS {
             let before = if dimension == 0 { '[' } else { ',' };
-            push(out, format_args!(r#"{before}{{"N":"0.{:04}"}}"#, self.random.u32(..10_000)));
+            push(out, format_args!(r#"{before}{{"N":"0.{:04}"}}"#, self.random.random_range(0..10_000)));
         }
         out.push(']');
     }
@@ -267,7 +253,7 @@ impl DynamoRequests {
         }
         out.push(']');
         if self.request_tokens {
-            push(&mut out, format_args!(r#","ClientRequestToken":"{:032x}""#, self.random.u128(..)));
+            push(&mut out, format_args!(r#","ClientRequestToken":"{:032x}""#, self.random.random::<u128>()));
         }
         out.push('}');
         out

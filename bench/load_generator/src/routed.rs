@@ -1,7 +1,7 @@
 //! Sends a worker's requests to the nodes of their partitions, for `--route-by-partition`.
 
 use super::{
-    connection::{Connection, EncodedRequest, Protocol, Reply},
+    connection::{Connection, Protocol, Reply},
     request::DynamoRequests,
     worker::{Failure, now_ms},
     workload::Call,
@@ -13,13 +13,11 @@ use stator_client::{ROUTE_HEADER, Router};
 pub struct RoutedConnections {
     router: Router,
     idle: Vec<Connection>,
-    /// The header line that asks for route hints.
-    opt_in: String,
 }
 
 impl RoutedConnections {
     pub fn new(router: Router) -> RoutedConnections {
-        RoutedConnections { router, idle: Vec::new(), opt_in: format!("{ROUTE_HEADER}: 1\r\n") }
+        RoutedConnections { router, idle: Vec::new() }
     }
 
     pub async fn call(&mut self, requests: &mut DynamoRequests, call: Call) -> Result<(), Failure> {
@@ -36,9 +34,9 @@ impl RoutedConnections {
             Some(index) => self.idle.swap_remove(index),
             None => Connection::open(address.clone(), Protocol::Http1).await.map_err(no_reply)?,
         };
-        let more_headers = if attempt.is_routable() { self.opt_in.as_str() } else { "" };
-        let request = requests.signed.write((target, more_headers), &body, &address, now_ms());
-        let reply = connection.exchange(EncodedRequest::Http1(request), 0).await.map_err(no_reply)?;
+        let opt_in = attempt.is_routable().then_some((ROUTE_HEADER, "1"));
+        let request = requests.signed.request(target, opt_in, body, &address, now_ms()).map_err(Failure::NoReply)?;
+        let reply = connection.exchange(request, 0).await.map_err(no_reply)?;
         let status = if let Reply::Refused { status, .. } = &reply { *status } else { 200 };
         attempt.finish(status, connection.route_hint());
         if connection.is_reusable() {

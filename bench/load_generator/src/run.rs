@@ -11,7 +11,6 @@ use super::{
     tables,
     tally::{Progress, Tally, Window},
     worker::{self, MeasurementContext},
-    workload::OperationGenerator,
 };
 use crate::Error;
 use parking_lot::Mutex;
@@ -106,7 +105,6 @@ fn rounds(args: &BenchArgs, peers: &[Peer], control: &runtime::Runtime) -> Resul
     let schedule = args.rate.map(Schedule::new);
     for round in 0..args.rounds {
         for &workload in &args.workloads {
-            let zipf = Arc::new(OperationGenerator::zipf(workload, args.items));
             // Rotate the order of the databases in each round, so that the same one is not always first.
             for ctx in 0..peers.len() {
                 let Some(peer) = peers.get((ctx + round as usize) % peers.len()) else { continue };
@@ -120,7 +118,6 @@ fn rounds(args: &BenchArgs, peers: &[Peer], control: &runtime::Runtime) -> Resul
                     peer: peer.clone(),
                     workload,
                     items: args.items,
-                    zipf: zipf.clone(),
                     streaming,
                     window,
                     pace: schedule.clone().map(|schedule| Pacer::new(schedule, started)),

@@ -1,55 +1,42 @@
-//! Encodes requests of DynamoDB's JSON protocol in wire format, signed the way an SDK signs them.
+//! Builds requests of DynamoDB's JSON protocol, and signs each with the signer of AWS's SDK.
 
-use super::request::Identity;
-use stator_aws::sigv4::{SignedRequest, Signer};
+use crate::{Error, connection::OutgoingRequest, request::Identity};
+use bytes::Bytes;
+use http::{
+    Request,
+    header::{CONTENT_TYPE, HOST},
+};
 use stator_client::Address;
-use std::io::Write;
+use stator_signer::Signer;
 
-const CONTENT: &str = "application/x-amz-json-1.0";
-
-/// Signs and encodes requests, reusing one buffer.
-pub struct SignedRequests {
-    signer: Signer,
-    /// The header line with the session token, or an empty string.
-    token_header: String,
-    wire: Vec<u8>,
-}
+pub struct SignedRequests(Signer);
 
 impl SignedRequests {
     pub fn new(identity: &Identity) -> SignedRequests {
-        let token_header = identity.session_token.as_ref().map(|token| format!("\r\nx-amz-security-token: {token}"));
-        SignedRequests { signer: identity.signer(), token_header: token_header.unwrap_or_default(), wire: Vec::new() }
+        let signer = Signer::new(&identity.access_key, &identity.secret_key, &identity.region);
+        SignedRequests(signer.with_session_token(identity.session_token.as_deref()))
     }
 
-    /// Returns the head and body of a signed request to `address`. `more_headers` holds extra header lines, which are
-    /// not signed.
-    pub fn write(&mut self, (target, more_headers): (&str, &str), body: &str, address: &Address, now_ms: u64) -> &[u8] {
-        let headers: [(&str, &[u8]); 3] = [
-            ("content-type", CONTENT.as_bytes()),
-            ("host", address.as_str().as_bytes()),
-            ("x-amz-target", target.as_bytes()),
-        ];
-        let signed = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-        let signature = self.signer.sign(&signed, now_ms);
-        self.wire.clear();
-        for text in [
-            "POST / HTTP/1.1\r\nhost: ",
-            address.as_str(),
-            "\r\ncontent-type: ",
-            CONTENT,
-            "\r\nx-amz-target: ",
-            target,
-            "\r\nx-amz-date: ",
-            &signature.date,
-            "\r\nauthorization: ",
-            &signature.authorization,
-            &self.token_header,
-        ] {
-            self.wire.extend_from_slice(text.as_bytes());
+    /// Fails if a header cannot hold the address or the credentials.
+    pub fn request(
+        &self,
+        target: &str,
+        extra_header: Option<(&str, &str)>,
+        body: String,
+        address: &Address,
+        now_ms: u64,
+    ) -> Result<OutgoingRequest, Error> {
+        let mut builder = Request::post("/")
+            .header(HOST, address.as_str())
+            .header(CONTENT_TYPE, "application/x-amz-json-1.0")
+            .header("x-amz-target", target);
+        if let Some((name, value)) = extra_header {
+            builder = builder.header(name, value);
         }
-        write!(self.wire, "\r\n{more_headers}content-length: {}\r\n\r\n{body}", body.len())
-            .expect("writing to a Vec cannot fail");
-        &self.wire
+        let mut request =
+            builder.body(()).map_err(|_| Error::Arguments(format!("the address {address} is not valid in a URL")))?;
+        self.0.sign(&mut request, body.as_bytes(), now_ms).map_err(|error| Error::Arguments(error.to_string()))?;
+        Ok(OutgoingRequest::Http1(Box::new(request.map(|()| Bytes::from(body)))))
     }
 }
 
@@ -64,10 +51,11 @@ mod tests {
             let has_token = session_token.is_some();
             let identity =
                 Identity { access_key: "A".into(), secret_key: "S".into(), session_token, region: "r".into() };
-            let mut requests = SignedRequests::new(&identity);
-            let request = String::from_utf8_lossy(requests.write(("Target", ""), "{}", &address, 0));
-            assert_eq!(request.contains("\r\nx-amz-security-token: TOKEN\r\n"), has_token);
-            assert_eq!(request.contains(";x-amz-security-token;"), has_token);
+            let request = SignedRequests::new(&identity).request("Target", None, "{}".into(), &address, 0);
+            let request = crate::tests::request(request.expect("valid credentials"));
+            let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
+            assert_eq!(header("x-amz-security-token"), has_token.then_some("TOKEN"));
+            assert_eq!(header("authorization").expect("signed").contains(";x-amz-security-token;"), has_token);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! its record.
 
 use super::{
-    connection::{Connection, EncodedRequest, Reply},
+    connection::{Connection, Reply},
     peer::Peer,
     signed::SignedRequests,
     tables::request_json,
@@ -23,7 +23,7 @@ use tokio::{sync::oneshot, time::timeout};
 /// Maximum reply size: 1 MB of records plus the overhead of their JSON encoding.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Stator-specific header that sets how long GetRecords waits for new records (long polling).
-const LONG_POLL_HEADER: &str = "x-stator-wait-ms: 1000\r\n";
+const LONG_POLL_HEADER: (&str, &str) = ("x-stator-wait-ms", "1000");
 /// Time to wait for a reader to receive the record of a write.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -77,7 +77,7 @@ impl StreamState {
     /// waiting.
     pub async fn follow(self: Arc<StreamState>, mut reader: ShardReader, until: Instant) {
         while Instant::now() < until || !self.awaited.lock().is_empty() {
-            match reader.read(LONG_POLL_HEADER).await {
+            match reader.read(Some(LONG_POLL_HEADER)).await {
                 Ok(records) => {
                     let mut awaited = self.awaited.lock();
                     for record in records {
@@ -129,7 +129,7 @@ impl ShardReader {
     /// Reads the next 100 records. If fewer remain, restarts from the beginning of the shard.
     pub async fn read_full(&mut self) -> Result<(), Failure> {
         for _ in 0..2 {
-            if self.read("").await?.len() as u64 == RECORDS {
+            if self.read(None).await?.len() as u64 == RECORDS {
                 return Ok(());
             }
             self.next = None;
@@ -138,15 +138,15 @@ impl ShardReader {
     }
 
     /// Calls GetRecords once and returns the records.
-    async fn read(&mut self, more_headers: &str) -> Result<Vec<Record>, Failure> {
+    async fn read(&mut self, extra_header: Option<(&str, &str)>) -> Result<Vec<Record>, Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.peer.connect().await.map_err(Failure::NoReply)?,
         };
         let body = json!({ "ShardIterator": self.next.as_ref().unwrap_or(&self.first), "Limit": RECORDS }).to_string();
         let target = "DynamoDBStreams_20120810.GetRecords";
-        let request = self.signed.write((target, more_headers), &body, &connection.address, now_ms());
-        match connection.exchange(EncodedRequest::Http1(request), REPLY_BYTES_MAX).await {
+        let request = self.signed.request(target, extra_header, body, &connection.address, now_ms());
+        match connection.exchange(request.map_err(Failure::NoReply)?, REPLY_BYTES_MAX).await {
             Ok(Reply::Success { body_bytes, kept }) => {
                 self.connection = connection.is_reusable().then_some(connection);
                 let read: GetRecordsResponse =

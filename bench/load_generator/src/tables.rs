@@ -1,7 +1,7 @@
 //! Creates the benchmark's tables before a run, and deletes them afterwards.
 
 use super::{
-    connection::{EncodedRequest, Reply},
+    connection::Reply,
     etcd::EtcdRequests,
     peer::{Api, Peer},
     request::{DIMENSIONS, INDEX_KEYS},
@@ -152,15 +152,15 @@ pub async fn request_json(peer: &Peer, target: &'static str, body: Value) -> Res
 async fn send_request(peer: &Peer, target: &'static str, body: Value) -> Result<Answer, Error> {
     let mut connection = peer.connect().await?;
     let address = connection.address.clone();
-    let mut signed = SignedRequests::new(&peer.identity);
-    let request = signed.write((target, ""), &body.to_string(), &address, now_ms());
-    let reply = connection.exchange(EncodedRequest::Http1(request), DESCRIPTION_BYTES_MAX).await?;
+    let signed = SignedRequests::new(&peer.identity);
+    let request = signed.request(target, None, body.to_string(), &address, now_ms())?;
+    let reply = connection.exchange(request, DESCRIPTION_BYTES_MAX).await?;
     Ok(Answer { address, reply })
 }
 
 async fn clear_etcd(peer: &Peer) -> Result<(), Error> {
     let mut connection = peer.connect().await?;
     let address = connection.address.clone();
-    let reply = connection.exchange(EtcdRequests::clear(&address)?.request, 0).await?;
+    let reply = connection.exchange(EtcdRequests::clear(), 0).await?;
     Answer { address, reply }.into_body("DeleteRange").map(drop)
 }

@@ -2,7 +2,7 @@
 
 use super::{
     BenchArgs, Workload,
-    connection::EncodedRequest,
+    connection::OutgoingRequest,
     peer::Peer,
     report::Report,
     run::measure_all,
@@ -199,7 +199,6 @@ async fn one_benchmark_run_measures_and_compares_several_databases() {
     assert!(written["measurements"][0]["operations_per_second"].as_f64().is_some_and(|rate| rate > 0.0));
 }
 
-/// The fake etcd server sends the gRPC status in the headers instead of in trailers.
 #[tokio::test(flavor = "multi_thread")]
 async fn benchmark_skips_workloads_that_etcd_does_not_support() {
     let paths = Arc::new(Mutex::new(BTreeMap::<String, u64>::new()));
@@ -207,8 +206,12 @@ async fn benchmark_skips_workloads_that_etcd_does_not_support() {
     let etcd: Handler = Arc::new(move |request| {
         assert_eq!(request.headers()["content-type"], "application/grpc");
         *shared.lock().entry(request.uri().path().to_owned()).or_default() += 1;
-        let response = Response::builder().header("grpc-status", "0");
-        response.body(Bytes::from("x".repeat(ITEM_BYTES))).expect("valid response")
+        // A `RangeResponse` with one value. For the other methods, these are unknown fields.
+        let (mut pair, mut message) = (Vec::new(), Vec::new());
+        prost::encoding::bytes::encode(5, &vec![b'x'; ITEM_BYTES], &mut pair);
+        prost::encoding::bytes::encode(2, &pair, &mut message);
+        let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+        Response::builder().header("grpc-status", "0").body(body.into()).expect("valid response")
     });
     let (report, _) =
         run("--workloads put,strong-get,query --compare etcd=PEER", vec![database(&Arc::default()), etcd]).await;
@@ -240,19 +243,9 @@ async fn short_replies_and_error_replies_count_as_failures() {
     }
 }
 
-/// Parses an encoded request the way a server would.
-fn request(outgoing: EncodedRequest<'_>) -> Request<Bytes> {
-    let EncodedRequest::Http1(wire) = outgoing else { panic!("expected an HTTP/1.1 request for DynamoDB") };
-    let mut headers = [httparse::EMPTY_HEADER; 16];
-    let mut head = httparse::Request::new(&mut headers);
-    let head_bytes = head.parse(wire).expect("valid request head").unwrap();
-    let mut request = Request::builder()
-        .method(head.method.expect("the request has a method"))
-        .uri(head.path.expect("the request has a path"));
-    for header in head.headers {
-        request = request.header(header.name, header.value);
-    }
-    request.body(Bytes::copy_from_slice(&wire[head_bytes..])).expect("valid request")
+pub fn request(outgoing: OutgoingRequest) -> Request<Bytes> {
+    let OutgoingRequest::Http1(request) = outgoing else { panic!("expected an HTTP/1.1 request for DynamoDB") };
+    *request
 }
 
 /// Sizes are computed as DynamoDB does: the lengths of attribute names plus their values.

@@ -10,7 +10,6 @@ use super::{
     streams::StreamState,
     tally::{Progress, Tally, Window},
     workload::{Call, Operation, OperationGenerator, Workload},
-    zipf::Zipf,
 };
 use crate::Error;
 use parking_lot::Mutex;
@@ -28,7 +27,6 @@ pub struct MeasurementContext {
     pub peer: Peer,
     pub workload: Workload,
     pub items: u64,
-    pub zipf: Arc<Zipf>,
     /// Shared stream state. Only set if the workload reads a stream.
     pub streaming: Option<Arc<StreamState>>,
     pub window: Window,
@@ -88,13 +86,7 @@ pub async fn work(shared: Arc<MeasurementContext>, number: u64, tally: Arc<Mutex
     // Every measurement needs other keys and tokens. Otherwise it would read the items that the previous one left in
     // the cache, and the server would answer its transactions as retries.
     let seed = number.wrapping_mul(0x9e37_79b9).wrapping_add(now_ms());
-    let mut generator = OperationGenerator::new(
-        shared.workload,
-        shared.items,
-        shared.zipf.clone(),
-        shared.peer.next_insert.clone(),
-        seed,
-    );
+    let mut generator = OperationGenerator::new(shared.workload, shared.items, shared.peer.next_insert.clone(), seed);
     let mut caller = Caller::new(shared.peer.clone(), seed);
     let remote = shared.peer.replica.as_ref().filter(|_| shared.workload == Workload::ReplicationLatency);
     let mut remote = remote.map(|replica| Caller::new(replica.peer.clone(), seed));

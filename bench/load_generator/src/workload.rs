@@ -1,8 +1,8 @@
 //! Benchmark workloads: their operations, operation mix and key distribution. This module does no I/O.
 
-use super::zipf::Zipf;
 use clap::ValueEnum;
-use fastrand::Rng;
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use rand_distr::Zipf;
 use serde::Serialize;
 use std::sync::{
     Arc,
@@ -222,42 +222,31 @@ impl Workload {
     }
 }
 
+/// YCSB's skew: the probability of rank r is proportional to 1 / r^0.99.
+const ZIPF_EXPONENT: f64 = 0.99;
+
 /// Generates the operations of one worker.
 #[derive(Clone, Debug)]
 pub struct OperationGenerator {
     workload: Workload,
     items: u64,
-    zipf: Arc<Zipf>,
-    random: Rng,
+    zipf: Zipf<f64>,
+    random: SmallRng,
     /// The key (or sort key) of the next insert. Shared by all workers.
     next_insert: Arc<AtomicU64>,
 }
 
 impl OperationGenerator {
     /// Creates a generator for a table that was loaded with the keys `0..items`. `items` must be at least 100.
-    pub fn new(
-        workload: Workload,
-        items: u64,
-        zipf: Arc<Zipf>,
-        next_insert: Arc<AtomicU64>,
-        seed: u64,
-    ) -> OperationGenerator {
-        OperationGenerator { workload, items, zipf, random: Rng::with_seed(seed), next_insert }
-    }
-
-    /// Returns the Zipf distribution from which the workload draws its keys. It takes time linear in `items`, so
-    /// workloads with uniform keys get a trivial one.
-    pub fn zipf(workload: Workload, items: u64) -> Zipf {
-        match workload {
-            Workload::YcsbE => Zipf::new(items / COLLECTION_ITEMS),
-            Workload::YcsbA | Workload::YcsbB | Workload::YcsbC | Workload::YcsbD | Workload::YcsbF => Zipf::new(items),
-            _ => Zipf::new(1),
-        }
+    pub fn new(workload: Workload, items: u64, next_insert: Arc<AtomicU64>, seed: u64) -> OperationGenerator {
+        let ranks = if workload == Workload::YcsbE { items / COLLECTION_ITEMS } else { items };
+        let zipf = Zipf::new(ranks.max(1) as f64, ZIPF_EXPONENT).expect("both parameters are positive and finite");
+        OperationGenerator { workload, items, zipf, random: SmallRng::seed_from_u64(seed), next_insert }
     }
 
     pub fn next(&mut self) -> Operation {
-        let any = self.random.u64(..self.items);
-        let batch = self.random.u64(..self.items - BATCH_ITEMS + 1);
+        let any = self.random.random_range(0..self.items);
+        let batch = self.random.random_range(0..self.items - BATCH_ITEMS + 1);
         let get = |key, read| Call::Get { key, read, found: Presence::Always };
         let first = match self.workload {
             // This value is only a placeholder, because the workers of the `ReplicationLatency` workload build their
@@ -276,7 +265,7 @@ impl OperationGenerator {
                 Call::Transact { keys: [0, 1, 2].map(|number| (any + number * third) % self.items) }
             }
             Workload::TransactSinglePartition => {
-                let first = self.random.u64(..COLLECTION_ITEMS - TRANSACTION_ITEMS as u64 + 1);
+                let first = self.random.random_range(0..COLLECTION_ITEMS - TRANSACTION_ITEMS as u64 + 1);
                 Call::TransactInCollection { collection: self.collection(), sorts: [first, first + 1, first + 2] }
             }
             Workload::Get => get(any, ReadConsistency::Eventual),
@@ -295,7 +284,7 @@ impl OperationGenerator {
             Workload::YcsbE => self.short_scan_or_insert(),
             Workload::YcsbF => {
                 let key = self.popular();
-                let then = (self.random.u64(..100) < 50).then_some(Call::Put { table: Table::Items, key });
+                let then = (self.random.random_range(0..100) < 50).then_some(Call::Put { table: Table::Items, key });
                 return Operation { first: get(key, ReadConsistency::Strong), then };
             }
         };
@@ -303,23 +292,24 @@ impl OperationGenerator {
     }
 
     fn collection(&mut self) -> u64 {
-        self.random.u64(..self.items / COLLECTION_ITEMS)
+        self.random.random_range(0..self.items / COLLECTION_ITEMS)
     }
 
     fn popular(&mut self) -> u64 {
-        self.zipf.draw(&mut self.random)
+        // Ranks start at 1.
+        self.random.sample(self.zipf) as u64 - 1
     }
 
     fn read_or_update(&mut self, read_percent: u64) -> Call {
         let key = self.popular();
-        match self.random.u64(..100) < read_percent {
+        match self.random.random_range(0..100) < read_percent {
             true => Call::Get { key, read: ReadConsistency::Strong, found: Presence::Always },
             false => Call::Update { key },
         }
     }
 
     fn read_latest_or_insert(&mut self) -> Call {
-        if self.random.u64(..100) >= 95 {
+        if self.random.random_range(0..100) >= 95 {
             return Call::Put { table: Table::Items, key: self.next_insert.fetch_add(1, Ordering::Relaxed) };
         }
         let newest = self.next_insert.load(Ordering::Relaxed).saturating_sub(1);
@@ -328,10 +318,14 @@ impl OperationGenerator {
 
     fn short_scan_or_insert(&mut self) -> Call {
         let collection = self.popular();
-        if self.random.u64(..100) >= 95 {
+        if self.random.random_range(0..100) >= 95 {
             return Call::PutInCollection { collection, sort: self.next_insert.fetch_add(1, Ordering::Relaxed) };
         }
-        Call::Query { collection, limit: 1 + self.random.u64(..COLLECTION_ITEMS), read: ReadConsistency::Strong }
+        Call::Query {
+            collection,
+            limit: 1 + self.random.random_range(0..COLLECTION_ITEMS),
+            read: ReadConsistency::Strong,
+        }
     }
 }
 
@@ -344,8 +338,7 @@ mod tests {
 
     /// Generates operations and returns the percentage of each kind, keyed by the names of its calls.
     fn mix(workload: Workload) -> BTreeMap<String, u64> {
-        let zipf = Arc::new(OperationGenerator::zipf(workload, ITEMS));
-        let mut generator = OperationGenerator::new(workload, ITEMS, zipf, Arc::new(AtomicU64::new(ITEMS)), 3);
+        let mut generator = OperationGenerator::new(workload, ITEMS, Arc::new(AtomicU64::new(ITEMS)), 3);
         let mut counts = BTreeMap::new();
         for _ in 0..20_000 {
             let operation = generator.next();
@@ -426,6 +419,32 @@ mod tests {
                 workload.to_possible_value().map(|value| value.get_name().to_owned()),
                 Some(workload.name().to_owned())
             );
+        }
+    }
+
+    #[test]
+    fn rank_frequencies_follow_the_zipf_distribution() {
+        let (count, draws) = (1_000u64, 400_000u32);
+        let mut generator = OperationGenerator::new(Workload::YcsbC, count, Arc::default(), 7);
+        let mut seen = vec![0u32; count as usize];
+        (0..draws).for_each(|_| seen[generator.popular() as usize] += 1);
+        let zeta: f64 = (1..=count).map(|rank| (rank as f64).powf(-ZIPF_EXPONENT)).sum();
+        let share = |ranks: std::ops::Range<usize>| f64::from(seen[ranks].iter().sum::<u32>()) / f64::from(draws);
+        let expected = |ranks: std::ops::Range<usize>| {
+            ranks.map(|rank| ((rank + 1) as f64).powf(-ZIPF_EXPONENT)).sum::<f64>() / zeta
+        };
+        for ranks in [0..1, 1..2, 2..10, 10..100, 100..1_000] {
+            let (seen, expected) = (share(ranks.clone()), expected(ranks.clone()));
+            assert!((seen / expected - 1.0).abs() < 0.03, "{ranks:?}: {seen} instead of {expected}");
+        }
+    }
+
+    #[test]
+    fn zipf_sampler_over_few_ranks_draws_every_rank() {
+        for count in 1..4 {
+            let mut generator = OperationGenerator::new(Workload::YcsbC, count, Arc::default(), 1);
+            let seen: std::collections::BTreeSet<u64> = (0..1_000).map(|_| generator.popular()).collect();
+            assert_eq!(seen, (0..count).collect());
         }
     }
 }

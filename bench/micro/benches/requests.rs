@@ -5,9 +5,7 @@
 //! values of `ITERATIONS` and subtract the counts.
 
 use bytes::Bytes;
-use stator_aws::sigv4::{
-    Credential, Keyring, Now, SKEW_MS, SignedRequest, Signer, SigningKey, SigningKeyCache, verify,
-};
+use stator_aws::sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, SigningKey, SigningKeyCache, verify};
 use stator_catalog::{TableDescription, TokenRange};
 use stator_commands::{
     Command, Reply,
@@ -17,6 +15,10 @@ use stator_dynamodb_api::fuzz::table;
 use stator_dynamodb_api::operation::{BatchWriteItem, GetItem, ManyItems, OneItem, PutItem, Query, Tables, UpdateItem};
 use stator_item::{Item, Number, Value};
 use stator_item::{json::write_row_item_json, row::item_encoding};
+use stator_signer::Signer;
+use stator_signer::Signer;
+use stator_signer::Signer;
+use stator_signer::Signer;
 use std::cell::RefCell;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -163,24 +165,21 @@ impl Keyring for OneKey {
 /// Benchmarks verifying the signature of a PutItem request with the headers that an SDK sends.
 fn signature() -> Iteration {
     let body = put_body();
-    let mut headers: Vec<(&str, Vec<u8>)> = [
+    let headers = [
         ("host", "db.example.com:8000"),
         ("content-type", "application/x-amz-json-1.0"),
         ("x-amz-target", "DynamoDB_20120810.PutItem"),
         ("accept-encoding", "identity"),
         ("user-agent", "Boto3/1.40.0 md/Botocore#1.40.0 ua/2.1 os/linux md/arch#x86_64 lang/python#3.12"),
         ("amz-sdk-invocation-id", "fcb42d67-0bd3-4d11-bd37-11a0e2c5c89a"),
-    ]
-    .map(|(name, value)| (name, value.as_bytes().to_vec()))
-    .into();
+    ];
     let keyring = OneKey { secret: Arc::from("secret"), derived: RefCell::new(SigningKeyCache::new(10)) };
-    let borrowed: Vec<(&str, &[u8])> = headers.iter().map(|(name, value)| (*name, value.as_slice())).collect();
-    let request = SignedRequest { method: "POST", path: "/", query: "", headers: &borrowed, body: body.as_bytes() };
-    let signed = Signer::new("AKID", "secret", "us-east-1").sign(&request, NOW_MS);
-    headers.push(("x-amz-date", signed.date.into_bytes()));
-    headers.push(("authorization", signed.authorization.into_bytes()));
+    let signed =
+        headers.into_iter().fold(http::Request::post("/"), |request, (name, value)| request.header(name, value));
+    let mut signed = signed.body(()).expect("valid headers");
+    Signer::new("AKID", "secret", "us-east-1").sign(&mut signed, body.as_bytes(), NOW_MS).expect("a valid request");
     Box::new(move |_| {
-        let headers: Vec<(&str, &[u8])> = headers.iter().map(|(name, value)| (*name, value.as_slice())).collect();
+        let headers: Vec<_> = signed.headers().iter().map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
         let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
         black_box(
             verify(&request, "dynamodb", &keyring, Now { ms: NOW_MS, skew_ms: SKEW_MS }).expect("a valid signature"),

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use stator_aws::raw_json::{Object, elements};
+use stator_http_client::{HttpClient, HttpOptions};
 use stator_migrate::{AccessKey, Api, Client, Endpoint, HttpsClient};
-use stator_objects::PooledConnector;
 use std::sync::Arc;
 use tokio::{sync::Semaphore, task::JoinSet};
 
@@ -21,14 +21,11 @@ struct Pipe {
     write_permits: Arc<Semaphore>,
 }
 
-#[allow(deprecated, reason = "the whole program uses ring as its crypto provider")]
 fn client(url: &str) -> HttpsClient {
-    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let tls = tls.with_safe_default_protocol_versions().expect("ring supports the default TLS versions");
-    let tls = tls.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    let http = HttpClient::new(HttpOptions::pooled(None)).expect("the options are valid");
     let endpoint = Endpoint::new(Some(url), None, "us-east-1").expect("the URL is valid");
     let key = AccessKey { id: "any".to_owned(), secret: "any".to_owned(), session_token: None };
-    HttpsClient::new(PooledConnector::new(tls), endpoint, Some(key.into()))
+    HttpsClient::new(http, endpoint, Some(key.into()))
 }
 
 async fn copy_segment(pipe: Arc<Pipe>, segment: usize) {

@@ -22,7 +22,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::graceful::GracefulConnection,
 };
-use stator_environment::BoxFuture;
+use stator_environment::{Backoff, BoxFuture};
 use std::{io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite},
@@ -43,9 +43,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed `accept`, which usually means too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Initial delay before peeking again at a connection that has sent too few bytes to identify its protocol. Doubles on
-/// each retry.
-const PEEK_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The delays before peeking again at a connection that has sent too few bytes to identify its protocol.
+const PEEK_BACKOFF: Backoff = Backoff::from_millis(20, 5_000);
 /// The first bytes of an HTTP/2 connection. No HTTP/1.1 method starts with them.
 const HTTP2_PREFACE_START: &[u8] = b"PRI";
 
@@ -303,7 +302,7 @@ pub fn configure_socket(stream: &TcpStream) -> io::Result<()> {
 
 /// Detects the client's HTTP version by peeking at its first bytes. Returns `None` if the client closed the connection.
 async fn detect_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
-    let (mut bytes, mut pause) = ([0; HTTP2_PREFACE_START.len()], PEEK_RETRY_DELAY);
+    let (mut bytes, mut pause) = ([0; HTTP2_PREFACE_START.len()], PEEK_BACKOFF.min);
     loop {
         let count = stream.peek(&mut bytes).await?;
         let prefix = bytes.get(..count).unwrap_or_default();
@@ -317,7 +316,7 @@ async fn detect_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
             return Ok(Some(Protocol::Http1));
         }
         tokio::time::sleep(pause).await;
-        pause *= 2;
+        pause = PEEK_BACKOFF.after(pause);
     }
 }
 

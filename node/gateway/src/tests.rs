@@ -18,14 +18,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use stator_audit::{Audit, SealKey};
-use stator_aws::{
-    Error,
-    arn::Owner,
-    sigv4::{SignedRequest, Signer},
-};
+use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, Change, ResourcePolicy, Secret};
 use stator_environment::Environment;
 use stator_policy::{Caller, Kind, Policy};
+use stator_signer::Signer;
 use stator_testkit_cluster::{ACCESS_KEY, FakeCluster, MemoryPartitions, SECRET};
 use std::{
     borrow::Cow,
@@ -148,6 +145,14 @@ struct Fixture {
     folder: TempDir,
 }
 
+/// Returns the request line and the headers of a signed request, except `host`.
+fn signed_head(signer: &Signer, target: &str, body: &str) -> String {
+    let mut request = http::Request::post("http://h/").header("x-amz-target", target).body(()).unwrap();
+    signer.sign(&mut request, body.as_bytes(), Environment::system().clock.wall_ms()).unwrap();
+    let lines = request.headers().iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
+    format!("POST / HTTP/1.1\r\n{}", lines.collect::<Vec<_>>().join("\r\n"))
+}
+
 impl Fixture {
     async fn start() -> Fixture {
         Fixture::start_with(Settings::default()).await
@@ -198,12 +203,7 @@ impl Fixture {
     }
 
     async fn call_with(&self, target: &str, body: &str) -> String {
-        let headers: [(&str, &[u8]); 2] = [("host", b"h"), ("x-amz-target", target.as_bytes())];
-        let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-        let now_ms = Environment::system().clock.wall_ms();
-        let signed = Signer::new(ACCESS_KEY, SECRET, "eu-central-1").sign(&request, now_ms);
-        let signature = format!("authorization: {}\r\nx-amz-date: {}", signed.authorization, signed.date);
-        self.send(&format!("POST / HTTP/1.1\r\nx-amz-target: {target}\r\n{signature}"), body).await
+        self.send(&signed_head(&Signer::new(ACCESS_KEY, SECRET, "eu-central-1"), target, body), body).await
     }
 
     /// Closes the audit log and returns the toy service's events.

@@ -3,22 +3,21 @@
 use crate::{
     Export,
     checkpoint::Checkpoint,
-    credentials::{assume_role, process, profiles},
+    credentials::profiles::ProfileFiles,
     description::Description,
     follow::RecordsResponse,
     https::parse_error,
     items::{ScanResponse, key_of},
     shards::{Listing, StreamPosition},
 };
+use futures::FutureExt;
 use http::StatusCode;
 use serde_json::Value;
 
 /// Parses `input` as each kind of file and response. Panics if an invariant does not hold.
 pub fn parse_any(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    profiles::parse(&text, &text);
-    process::parse_output(input);
-    drop(assume_role::parse_response(StatusCode::OK, input));
+    drop(ProfileFiles::new(&text, &text).without_endpoint_urls().parse().now_or_never());
     Export::from_summary(input);
     parse_error(StatusCode::BAD_REQUEST, input);
     drop(serde_json::from_slice::<Checkpoint>(input));

@@ -3,11 +3,9 @@
 use crate::{AccessKey, Api, CallError, Client, Credentials, Error};
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Limited};
-use object_store::client::{HttpClient, HttpRequest};
 use serde_json::Value;
-use stator_aws::sigv4::{SignedRequest, Signer};
-use stator_objects::PooledConnector;
+use stator_http_client::HttpClient;
+use stator_signer::Signer;
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -40,7 +38,7 @@ impl Endpoint {
         if region.is_empty() || !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
             return Err(Error::Precondition(format!("{region:?} is not a valid region name")));
         }
-        let aws_host = aws_host("dynamodb", region);
+        let aws_host = format!("dynamodb.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" });
         let url = parse_url(url.unwrap_or(&format!("https://{aws_host}")))?;
         let streams_url = match streams_url {
             Some(text) => parse_url(text)?,
@@ -51,13 +49,7 @@ impl Endpoint {
     }
 }
 
-/// Returns the host name of a service's regional endpoint at AWS.
-pub fn aws_host(service: &str, region: &str) -> String {
-    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-    format!("{service}.{region}.{domain}")
-}
-
-pub fn parse_url(text: &str) -> Result<Uri, Error> {
+fn parse_url(text: &str) -> Result<Uri, Error> {
     let is_plain = |url: &Uri| {
         matches!(url.scheme_str(), Some("http" | "https"))
             && url.authority().is_some_and(|authority| !authority.as_str().contains('@'))
@@ -77,47 +69,25 @@ pub struct HttpsClient {
 }
 
 impl HttpsClient {
-    pub fn new(connector: PooledConnector, endpoint: Endpoint, credentials: Option<Credentials>) -> HttpsClient {
-        HttpsClient { http: HttpClient::new(connector), endpoint, credentials, has_responded: AtomicBool::new(false) }
+    pub fn new(http: HttpClient, endpoint: Endpoint, credentials: Option<Credentials>) -> HttpsClient {
+        HttpsClient { http, endpoint, credentials, has_responded: AtomicBool::new(false) }
     }
-}
 
-/// Builds a POST request. If there is a key, it signs the request for `region` and `service`.
-pub fn post_request(
-    url: &Uri,
-    headers: &[(&str, &str)],
-    body: Bytes,
-    key: Option<AccessKey>,
-    region: &str,
-    service: &'static str,
-) -> Result<HttpRequest, String> {
-    let mut headers = headers.to_vec();
-    headers.push(("host", url.authority().map_or("", |authority| authority.as_str())));
-    let mut request = headers.iter().fold(Request::post(url), |request, (name, text)| request.header(*name, *text));
-    if let Some(key) = key {
-        let mut signer = Signer::new(key.id, key.secret, region).with_service(service);
-        if let Some(token) = key.session_token {
-            request = request.header("x-amz-security-token", token.as_str());
-            signer = signer.with_session_token(token);
+    /// Builds a request, and signs it if there are credentials.
+    async fn request(&self, url: &Uri, target: &str, body: Bytes) -> Result<Request<Bytes>, String> {
+        let mut request = Request::post(url)
+            .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
+            .header(header::CONTENT_TYPE, CONTENT_TYPE)
+            .header("x-amz-target", target)
+            .body(body.clone())
+            .map_err(|error| error.to_string())?;
+        if let Some(credentials) = &self.credentials {
+            let AccessKey { id, secret, session_token } = credentials.access_key().await?;
+            let signer = Signer::new(id, secret, &self.endpoint.region).with_session_token(session_token.as_deref());
+            signer.sign(&mut request, &body, wall_ms()).map_err(|error| error.to_string())?;
         }
-        let headers: Vec<(&str, &[u8])> = headers.iter().map(|&(name, text)| (name, text.as_bytes())).collect();
-        let unsigned = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: &body };
-        let signed = signer.sign(&unsigned, wall_ms());
-        request = request.header(header::AUTHORIZATION, signed.authorization).header("x-amz-date", signed.date);
+        Ok(request)
     }
-    let request = request.header(header::CONTENT_LENGTH, body.len());
-    request.body(body.into()).map_err(|_| "the credentials contain invalid characters".to_owned())
-}
-
-/// Sends a request, and returns the status and the body of its response.
-pub async fn send(http: &HttpClient, request: HttpRequest) -> Result<(StatusCode, Bytes), String> {
-    timeout(REQUEST_TIMEOUT, send_without_timeout(http, request)).await.unwrap_or_else(|_| Err("timed out".to_owned()))
-}
-
-async fn send_without_timeout(http: &HttpClient, request: HttpRequest) -> Result<(StatusCode, Bytes), String> {
-    let (head, body) = http.execute(request).await.map_err(|error| root_cause(&error))?.into_parts();
-    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| root_cause(&*error))?;
-    Ok((head.status, body.to_bytes()))
 }
 
 impl Client for HttpsClient {
@@ -127,14 +97,11 @@ impl Client for HttpsClient {
             Api::Streams => (&self.endpoint.streams_url, format!("DynamoDBStreams_20120810.{operation}")),
         };
         let failed = |message| CallError::without_code(message, self.has_responded.load(Ordering::Relaxed));
-        let key = match &self.credentials {
-            Some(credentials) => Some(credentials.access_key().await.map_err(failed)?),
-            None => None,
-        };
-        let headers = [("content-type", CONTENT_TYPE), ("x-amz-target", target.as_str())];
-        let request = post_request(url, &headers, body, key, &self.endpoint.region, "dynamodb").map_err(failed)?;
-        let sent = send(&self.http, request).await;
-        let (status, body) = sent.map_err(|reason| failed(format!("no response from {url}: {reason}")))?;
+        let request = self.request(url, &target, body).await.map_err(failed)?;
+        let no_response = |reason: &str| failed(format!("no response from {url}: {reason}"));
+        let sent = timeout(REQUEST_TIMEOUT, self.http.fetch(request, RESPONSE_BYTES_MAX)).await;
+        let response = sent.map_err(|_| no_response("timed out"))?.map_err(|error| no_response(&error.to_string()))?;
+        let (status, body) = (response.status(), response.into_body());
         self.has_responded.store(true, Ordering::Relaxed);
         if status == StatusCode::OK { Ok(body) } else { Err(parse_error(status, &body)) }
     }
@@ -154,11 +121,6 @@ pub fn parse_error(status: StatusCode, body: &[u8]) -> CallError {
 /// Shortens a server's text, and removes control characters that could manipulate the terminal.
 pub fn printable(text: &str) -> String {
     format!("{text:.1000}").replace(char::is_control, " ")
-}
-
-/// Returns the innermost cause, such as "Connection refused". The outer errors only name the library's layers.
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::{
     Api, CallError, Client, Error, Table,
     budget::{PAGE_UNITS, UNIT_BYTES},
-    table::Backoff,
+    table::Retries,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -196,7 +196,7 @@ impl<C: Client> Table<C> {
     /// Reads up to [`BATCH_ITEMS_MAX`] distinct keys with strong consistency. Returns the items that exist.
     pub(crate) async fn get(&self, keys: &[Key], key_names: &[String]) -> Result<BTreeMap<Key, Bytes>, Error> {
         const OPERATION: &str = "BatchGetItem";
-        let (mut pending, mut found, mut backoff) = (keys.to_vec(), BTreeMap::new(), Backoff::default());
+        let (mut pending, mut found, mut retries) = (keys.to_vec(), BTreeMap::new(), Retries::default());
         while !pending.is_empty() {
             let (table, keys, estimate) = (json!(self.name), pending.join(","), pending.len() as f64);
             let items = format!(r#"{{{table}:{{"ConsistentRead":true,"Keys":[{keys}]}}}}"#);
@@ -208,7 +208,7 @@ impl<C: Client> Table<C> {
                 found.insert(self.key_of(OPERATION, item, key_names)?, body.slice_ref(item));
             }
             let left: Vec<Key> = response.unprocessed_keys.into_iter().map(str::to_owned).collect();
-            self.before_resend(OPERATION, pending.len(), left.len(), &mut backoff).await?;
+            self.before_resend(OPERATION, pending.len(), left.len(), &mut retries).await?;
             pending = left;
         }
         Ok(found)
@@ -232,14 +232,14 @@ impl<C: Client> Table<C> {
         const OPERATION: &str = "BatchWriteItem";
         let _permit = self.write_permits.acquire().await;
         let mut request = self.write_request(batch.iter().map(Write::parts));
-        let (mut sent, mut backoff) = (batch.len(), Backoff::default());
+        let (mut sent, mut retries) = (batch.len(), Retries::default());
         loop {
             let body = self.call(Api::DynamoDb, OPERATION, request).await?;
             let left = self.parsed(OPERATION, unprocessed_writes(&body))?;
             if left.is_empty() {
                 return Ok(());
             }
-            self.before_resend(OPERATION, sent, left.len(), &mut backoff).await?;
+            self.before_resend(OPERATION, sent, left.len(), &mut retries).await?;
             (request, sent) = (self.write_request(left.iter().map(|write| [write.as_bytes()])), left.len());
         }
     }
@@ -264,16 +264,16 @@ impl<C: Client> Table<C> {
         operation: &'static str,
         sent: usize,
         left: usize,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<(), Error> {
         if left == 0 {
             return Ok(());
         }
         if left < sent {
-            *backoff = Backoff::default();
+            *retries = Retries::default();
         }
         let message = format!("{left} of {sent} items were not processed");
         let error = CallError { code: "ThrottlingException".to_owned(), message, is_transient: false };
-        self.before_retry(operation, error, backoff).await
+        self.before_retry(operation, error, retries).await
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     description::Description,
     settings::ttl_attribute,
     shards::{Listing, RETENTION_MS, StreamPosition},
-    table::Backoff,
+    table::Retries,
 };
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -60,7 +60,7 @@ impl Export {
 }
 
 /// Parses an RFC 3339 timestamp into milliseconds since the Unix epoch.
-pub fn parse_time_ms(text: &str) -> Option<u64> {
+fn parse_time_ms(text: &str) -> Option<u64> {
     u64::try_from(OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
@@ -78,7 +78,7 @@ pub async fn find_or_create_target<C: Client>(
     source: &Description,
     options: &Options,
 ) -> Result<Description, Error> {
-    let mut backoff = Backoff::default();
+    let mut retries = Retries::default();
     loop {
         match target.describe().await? {
             Some(found) if found.table["TableStatus"] != "CREATING" => return Ok(found),
@@ -91,7 +91,7 @@ pub async fn find_or_create_target<C: Client>(
                 _ => {}
             },
         }
-        if !backoff.wait().await {
+        if !retries.wait().await {
             let text = "timed out waiting for the target table to become ACTIVE: check `stator status`";
             return Err(Error::Precondition(text.to_owned()));
         }
@@ -173,7 +173,7 @@ async fn take_position<C: Client>(
         }
         enable_stream(source, &description.id).await?;
     }
-    let mut backoff = Backoff::default();
+    let mut retries = Retries::default();
     loop {
         if let Some(arn) = source.describe_same(&description.id).await?.stream_arn() {
             let now_ms = (options.clock)();
@@ -186,7 +186,7 @@ async fn take_position<C: Client>(
                 };
             }
         }
-        if !backoff.wait().await {
+        if !retries.wait().await {
             let text = "timed out waiting for the source's stream to become ENABLED: run the command again later";
             return Err(Error::Precondition(text.to_owned()));
         }

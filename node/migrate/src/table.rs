@@ -3,6 +3,7 @@
 use crate::{Api, CallError, Client, Error, Side, budget::Budget, description::Description};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use stator_backoff::Backoff;
 use std::{cell::RefCell, time::Duration};
 use tokio::{
     sync::Semaphore,
@@ -11,8 +12,7 @@ use tokio::{
 
 /// How long a request is retried after its first failure.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// How long a retried error stays in the status. It is longer than any retry delay.
 const RECENT_ERROR_AGE_MAX: Duration = Duration::from_secs(10);
 const CONCURRENT_WRITES_MAX: usize = 32;
@@ -28,21 +28,21 @@ pub struct Table<C> {
     recent_error: RefCell<Option<(Instant, String)>>,
 }
 
-/// Exponential backoff with jitter.
+/// The retries of one request, with backoff and a time limit.
 #[derive(Default)]
-pub(crate) struct Backoff {
+pub(crate) struct Retries {
     first_failure: Option<Instant>,
-    delay: Duration,
+    count: u32,
 }
 
-impl Backoff {
+impl Retries {
     /// Sleeps before the next attempt. Returns `false` once the retry timeout has expired.
     pub async fn wait(&mut self) -> bool {
         if self.first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
             return false;
         }
-        self.delay = (self.delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
-        sleep(self.delay.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+        sleep(BACKOFF.delay_with_jitter(self.count, fastrand::u64(..))).await;
+        self.count += 1;
         true
     }
 }
@@ -61,11 +61,11 @@ impl<C: Client> Table<C> {
 
     /// Sends a request, and retries it while the endpoint throttles or fails.
     pub(crate) async fn call(&self, api: Api, operation: &'static str, body: impl Into<Bytes>) -> Result<Bytes, Error> {
-        let (body, mut backoff) = (body.into(), Backoff::default());
+        let (body, mut retries) = (body.into(), Retries::default());
         loop {
             match self.client.call(api, operation, body.clone()).await {
                 Ok(response) => return Ok(response),
-                Err(error) => self.before_retry(operation, error, &mut backoff).await?,
+                Err(error) => self.before_retry(operation, error, &mut retries).await?,
             }
         }
     }
@@ -75,12 +75,12 @@ impl<C: Client> Table<C> {
         &self,
         operation: &'static str,
         error: CallError,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<(), Error> {
         if error.is_retryable() {
             let text = format!("{operation} on the {}: {error}", self.side);
             self.recent_error.replace(Some((Instant::now(), text)));
-            if backoff.wait().await {
+            if retries.wait().await {
                 return Ok(());
             }
         }

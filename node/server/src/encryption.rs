@@ -20,11 +20,11 @@ use stator_encryption::{
     DataKeys, Encryption, KeyFile,
     master::{MasterError, Source},
 };
+use stator_environment::Backoff;
 use stator_storage::{DataDirectory, KEY_FILE, read_key_file, save_key_file};
-use std::{io, path::Path, time::Duration};
+use std::{io, path::Path};
 
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::from_millis(250, 10_000);
 
 /// The data keys of a directory that is not locked yet. They are obtained first, so that a missing or wrong master key
 /// changes no file.
@@ -45,7 +45,7 @@ impl UnlockedKeys {
         };
         disable_core_dumps()?;
         let file = found.as_deref().map(|bytes| decode(data, bytes)).transpose()?;
-        let mut delay = RETRY_DELAY_MIN;
+        let mut delay = BACKOFF.min;
         loop {
             match load_or_create(file.as_ref(), master, settings.old_master.as_ref()).await {
                 Ok(keys) => return Ok(UnlockedKeys { found, keys: Some(keys) }),
@@ -53,7 +53,7 @@ impl UnlockedKeys {
                 Err(refused) => return Err(unlock_failed(data, &refused)),
             }
             tokio::time::sleep(delay).await;
-            delay = RETRY_DELAY_MAX.min(delay * 2);
+            delay = BACKOFF.after(delay);
         }
     }
 

@@ -18,12 +18,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tokio_rustls::TlsConnector;
 use tower::BoxError;
-
-pub fn connector() -> Result<TlsConnector, ServerError> {
-    Ok(Arc::new(client_config()?).into())
-}
 
 pub fn client_config() -> Result<ClientConfig, ServerError> {
     let advice = |error| {

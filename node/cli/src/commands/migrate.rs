@@ -85,9 +85,9 @@ pub async fn run(arguments: MigrateArgs) -> Result<ExitCode, ServerError> {
         checkpoint_folder: arguments.checkpoint_dir.clone().or_else(default_folder).ok_or_else(no_home)?,
         clock: wall_ms,
     };
-    let connections = Connections::new(&arguments.endpoints)?;
+    let connections = Connections::new(&arguments.endpoints).await?;
     let target_table = arguments.target_table.as_ref().unwrap_or(&arguments.table);
-    let (source, target) = connections.tables(&arguments.table, target_table)?;
+    let (source, target) = connections.tables(&arguments.table, target_table).await?;
     if arguments.verify {
         return verify(&Verification::open(source, target, &options).await.map_err(failed)?).await;
     }

@@ -1,7 +1,7 @@
 //! A minimal HTTP client that sends one request per connection, optionally signed.
 
 use serde_json::Value;
-use stator_aws::sigv4::{SignedRequest, Signer};
+use stator_signer::Signer;
 use std::{
     io::{Read, Write},
     net::TcpStream,
@@ -36,17 +36,15 @@ pub fn root_key(data: &Path) -> Key {
 /// Calls a DynamoDB operation and returns the HTTP status and the JSON body.
 pub fn call(endpoint: &str, key: Option<&Key>, operation: &str, body: &str) -> (u16, Value) {
     let target = format!("DynamoDB_20120810.{operation}");
-    let headers = [("host", endpoint.as_bytes()), ("x-amz-target", target.as_bytes())];
-    let mut head = format!(
-        "POST / HTTP/1.1\r\nhost: {endpoint}\r\nx-amz-target: {target}\r\ncontent-type: application/x-amz-json-1.0\r\n\
-         connection: close\r\ncontent-length: {}\r\n",
-        body.len()
-    );
+    let request = http::Request::post("/").header("host", endpoint).header("x-amz-target", target);
+    let mut request = request.header("content-type", "application/x-amz-json-1.0").body(()).unwrap();
     if let Some(key) = key {
-        let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970").as_millis() as u64;
-        let signed = Signer::new(&*key.id, &*key.secret, "us-east-1").sign(&request, now);
-        head += &format!("authorization: {}\r\nx-amz-date: {}\r\n", signed.authorization, signed.date);
+        Signer::new(&*key.id, &*key.secret, "us-east-1").sign(&mut request, body.as_bytes(), now).unwrap();
+    }
+    let mut head = format!("POST / HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n", body.len());
+    for (name, value) in request.headers() {
+        head += &format!("{name}: {}\r\n", value.to_str().unwrap());
     }
     let (status, body) = exchange(endpoint, &format!("{head}\r\n{body}"));
     let body = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body:?}"));

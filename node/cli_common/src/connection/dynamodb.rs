@@ -5,7 +5,7 @@ use super::{
     CALL_TIMEOUT, connect,
     iam::Iam,
     json::JsonClient,
-    remote::{self, Remote, Sender},
+    remote::{self, Remote},
     rest::RestClient,
     s3::S3,
 };
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use stator_admin::{KeyPair, client::endpoint};
+use stator_environment::Backoff;
 use stator_server::{error::ServerError, settings::variable};
 use std::{
     sync::Arc,
@@ -23,21 +24,15 @@ use tower::BoxError;
 
 /// How long a call is retried while no node responds or the call is throttled.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
+const BACKOFF: Backoff = Backoff::from_millis(25, 1_000);
 
-/// A DynamoDB client with one lazily opened connection. Each clone opens its own connection.
+/// A DynamoDB client. Its clones share a pool of connections.
+#[derive(Clone)]
 pub struct DynamoDb {
     remote: Arc<Remote>,
-    sender: Option<Sender>,
     /// Whether a node has ever responded. Until then, connection errors are not retried, because a wrong address is
     /// more likely than a restart.
     has_answered: bool,
-}
-
-impl Clone for DynamoDb {
-    fn clone(&self) -> DynamoDb {
-        DynamoDb { remote: self.remote.clone(), sender: None, has_answered: self.has_answered }
-    }
 }
 
 pub struct Refusal {
@@ -54,23 +49,23 @@ impl From<Refusal> for ServerError {
     }
 }
 
-/// Exponential backoff between retries.
-pub struct Backoff {
+/// The retries of one call, with backoff and a time limit.
+pub struct Retries {
     started: Instant,
     wait: Duration,
 }
 
-impl Default for Backoff {
-    fn default() -> Backoff {
-        Backoff { started: Instant::now(), wait: RETRY_DELAY_RANGE[0] }
+impl Default for Retries {
+    fn default() -> Retries {
+        Retries { started: Instant::now(), wait: BACKOFF.min }
     }
 }
 
-impl Backoff {
+impl Retries {
     /// Sleeps before the next attempt. Returns `false` once the retry timeout has expired.
     pub async fn wait(&mut self) -> bool {
         tokio::time::sleep(self.wait).await;
-        self.wait = (self.wait * 2).min(RETRY_DELAY_RANGE[1]);
+        self.wait = BACKOFF.after(self.wait);
         self.started.elapsed() < RETRY_TIMEOUT
     }
 }
@@ -83,13 +78,13 @@ impl DynamoDb {
             Some(url) => (url, region().unwrap_or_else(|| remote::REGION.to_owned())),
             None => endpoint(&mut connect(&target.local).await?).await?,
         };
-        Ok(DynamoDb { remote: Arc::new(Remote::new(&url, region)?), sender: None, has_answered: false })
+        Ok(DynamoDb { remote: Arc::new(Remote::new(&url, region)?), has_answered: false })
     }
 
     /// Creates a client with an explicit access key, for a node that is known to be running.
     pub fn with_key(url: &str, region: &str, key: KeyPair) -> Result<DynamoDb, ServerError> {
         let remote = Remote::new(url, region.to_owned())?.with_key(key);
-        Ok(DynamoDb { remote: Arc::new(remote), sender: None, has_answered: true })
+        Ok(DynamoDb { remote: Arc::new(remote), has_answered: true })
     }
 
     /// Returns an IAM client with the same endpoint and credentials.
@@ -114,10 +109,10 @@ impl DynamoDb {
 
     /// Calls `operation` with retries. The operation must be idempotent.
     pub async fn call(&mut self, operation: &str, body: impl Into<Bytes>) -> Result<Value, Refusal> {
-        let (body, mut backoff) = (body.into(), Backoff::default());
+        let (body, mut retries) = (body.into(), Retries::default());
         loop {
             match self.attempt(operation, body.clone(), CALL_TIMEOUT).await {
-                Err(refusal) if refusal.is_retryable && backoff.wait().await => {}
+                Err(refusal) if refusal.is_retryable && retries.wait().await => {}
                 outcome => return outcome,
             }
         }
@@ -151,12 +146,8 @@ impl DynamoDb {
     async fn send(&mut self, target: &str, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
         let mut request = self.remote.signed(target, body)?;
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-amz-json-1.0"));
-        let mut sender = match self.sender.take() {
-            Some(sender) => sender,
-            None => self.remote.connect().await?,
-        };
-        let reply = remote::exchange(&mut sender, request).await?;
-        (self.sender, self.has_answered) = (Some(sender), true);
+        let reply = self.remote.send_pooled(request).await?;
+        self.has_answered = true;
         Ok(reply)
     }
 }

@@ -1,10 +1,6 @@
 //! A minimal IAM client for CLI commands.
 
-use super::{
-    CALL_TIMEOUT,
-    dynamodb::Refusal,
-    remote::{Remote, exchange},
-};
+use super::{CALL_TIMEOUT, dynamodb::Refusal, remote::Remote};
 use bytes::Bytes;
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -39,6 +35,6 @@ impl Iam {
 
     async fn send(&self, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
         let request = self.0.signed_for("iam", ("content-type", "application/x-www-form-urlencoded"), body)?;
-        exchange(&mut self.0.connect().await?, request).await
+        self.0.send(request).await
     }
 }

@@ -1,9 +1,6 @@
 //! A minimal client for the read operations of services with AWS's JSON 1.0 protocol, such as Step Functions.
 
-use super::{
-    CALL_TIMEOUT,
-    remote::{Remote, exchange},
-};
+use super::{CALL_TIMEOUT, remote::Remote};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
@@ -43,7 +40,7 @@ impl JsonClient {
         let mut request =
             self.remote.signed_for(self.signing_name, ("x-amz-target", &target), body.to_string().into())?;
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-amz-json-1.0"));
-        exchange(&mut self.remote.connect().await?, request).await
+        self.remote.send(request).await
     }
 
     fn failed(&self, error: &BoxError) -> ServerError {

@@ -3,37 +3,31 @@
 use super::CALL_TIMEOUT;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header, uri::Authority};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::SendRequest;
-use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
+use http_body_util::{BodyExt, Full};
 use serde_json::Value;
 use stator_admin::ADMIN_TARGET_PREFIX;
 use stator_admin::{
     KeyPair,
     client::{Channel, REPLY_BYTES_MAX},
 };
-use stator_aws::sigv4::{SignedRequest, Signer};
 use stator_catalog::Secret;
 use stator_environment::Environment;
+use stator_http_client::{HttpClient, HttpOptions};
 use stator_server::{error::ServerError, settings::variable, trust};
+use stator_signer::Signer;
 use std::{future, sync::Arc};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
-use tokio_rustls::TlsConnector;
 use tonic::{Status, body::Body};
 use tower::{BoxError, ServiceExt, service_fn};
 
 /// The default signing region. No cluster can have this name, so a node never takes it for a linked region.
 pub const REGION: &str = "any_region";
 
-pub(super) type Sender = SendRequest<Full<Bytes>>;
-
 pub(super) struct Remote {
     pub authority: Authority,
-    tls: Option<TlsConnector>,
+    is_tls: bool,
+    /// Opens a connection for each request, so that a load balancer can route each to a live node.
+    client: HttpClient,
+    pooled_client: HttpClient,
     region: String,
     /// The signing key. With `None`, requests are sent unsigned, which `stator dev` accepts.
     key: Option<KeyPair>,
@@ -52,14 +46,19 @@ impl Remote {
             || ServerError::Usage(format!("{url} is not a valid endpoint: use http://HOST:PORT or https://HOST:PORT"));
         let url: Uri = url.parse().map_err(|_| invalid_url())?;
         let tls = match url.scheme_str() {
-            Some("https") => Some(trust::connector()?),
+            Some("https") => Some(trust::client_config()?),
             Some("http") => None,
             _ => return Err(invalid_url()),
         };
         let key = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
         let key = key.map(|(id, secret)| KeyPair { id, secret: Secret(secret.into()) });
         let authority = url.authority().ok_or_else(invalid_url)?.clone();
-        Ok(Remote { authority, tls, region, key, session_token: variable("AWS_SESSION_TOKEN") })
+        let client = |is_pooled| {
+            HttpClient::new(HttpOptions { tls: tls.clone(), is_pooled, ..HttpOptions::default() })
+                .map_err(|error| ServerError::Usage(error.to_string()))
+        };
+        let (client, pooled_client, session_token) = (client(false)?, client(true)?, variable("AWS_SESSION_TOKEN"));
+        Ok(Remote { authority, is_tls: tls.is_some(), client, pooled_client, region, key, session_token })
     }
 
     pub(super) fn with_key(self, key: KeyPair) -> Remote {
@@ -70,7 +69,7 @@ impl Remote {
         let name = call.uri().path().rsplit('/').next().unwrap_or_default();
         let target = format!("{ADMIN_TARGET_PREFIX}{name}");
         let body = call.into_body().collect().await?.to_bytes();
-        let sent = tokio::time::timeout(CALL_TIMEOUT, self.send(&target, body)).await;
+        let sent = tokio::time::timeout(CALL_TIMEOUT, async { self.send(self.signed(&target, body)?).await }).await;
         let sent = sent.unwrap_or_else(|_| Err("the request timed out".into()));
         let (status, body) = sent.map_err(|error| {
             Status::unknown(format!("cannot query {}: {error}. Try another node, with --endpoint", self.authority))
@@ -82,28 +81,22 @@ impl Remote {
         Ok(Response::new(Body::new(Full::new(body).with_trailers(future::ready(Some(Ok(end)))))))
     }
 
-    /// Sends one request on a new connection, so that a load balancer can route each call to a live node.
-    async fn send(&self, target: &str, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
-        exchange(&mut self.connect().await?, self.signed(target, body)?).await
+    /// Sends a request on a new connection.
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), BoxError> {
+        self.send_with_headers(request).await.map(|response| (response.status(), response.into_body()))
     }
 
-    pub(super) async fn connect(&self) -> Result<Sender, BoxError> {
-        let host = self.authority.host().trim_matches(['[', ']']);
-        let port = self.authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return handshake(stream).await };
-        let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await;
-        let advice = |error| {
-            format!(
-                "{error}. To trust your own certificate, set AWS_CA_BUNDLE to its file; if the node has no TLS, use \
-                 http://"
-            )
-        };
-        handshake(stream.map_err(advice)?).await
+    /// Like [`send`](Remote::send), but also returns the response's headers.
+    pub(super) async fn send_with_headers(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        fetch(&self.client, request).await
     }
 
-    pub(super) fn signed(&self, target: &str, body: Bytes) -> Result<Request<Full<Bytes>>, http::Error> {
+    /// Sends a request on a reused connection. The caller must retry, because the node may have just closed it.
+    pub(super) async fn send_pooled(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), BoxError> {
+        fetch(&self.pooled_client, request).await.map(|response| (response.status(), response.into_body()))
+    }
+
+    pub(super) fn signed(&self, target: &str, body: Bytes) -> Result<Request<Bytes>, BoxError> {
         self.signed_for("dynamodb", ("x-amz-target", target), body)
     }
 
@@ -113,7 +106,7 @@ impl Remote {
         service: &'static str,
         header: (&str, &str),
         body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, http::Error> {
+    ) -> Result<Request<Bytes>, BoxError> {
         self.signed_at(service, ("POST", "/", ""), header, body)
     }
 
@@ -124,24 +117,21 @@ impl Remote {
         (method, path, query): (&str, &str, &str),
         (name, value): (&str, &str),
         body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, http::Error> {
-        let mut headers = vec![("host", self.authority.as_str().as_bytes()), (name, value.as_bytes())];
-        headers.extend(self.session_token.as_ref().map(|token| ("x-amz-security-token", token.as_bytes())));
-        let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-        let request = Request::builder().method(method).uri(uri);
-        let mut request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    ) -> Result<Request<Bytes>, BoxError> {
+        let url = format!("{}{path}{}{query}", self.url(), if query.is_empty() { "" } else { "?" });
+        let request = Request::builder().method(method).uri(url).header(header::HOST, self.authority.as_str());
+        let mut request = request.header(name, value).body(body.clone())?;
         if let Some(KeyPair { id, secret }) = &self.key {
-            let unsigned = SignedRequest { method, path, query, headers: &headers, body: &body };
-            let signed = Signer::new(id.as_str(), &*secret.0, self.region.as_str())
+            Signer::new(id.as_str(), &*secret.0, self.region.as_str())
                 .with_service(service)
-                .sign(&unsigned, Environment::system().clock.wall_ms());
-            request = request.header(header::AUTHORIZATION, signed.authorization).header("x-amz-date", signed.date);
+                .with_session_token(self.session_token.as_deref())
+                .sign(&mut request, &body, Environment::system().clock.wall_ms())?;
         }
-        request.body(Full::new(body))
+        Ok(request)
     }
 
     pub(super) fn url(&self) -> String {
-        format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.authority)
+        format!("{}://{}", if self.is_tls { "https" } else { "http" }, self.authority)
     }
 
     pub(super) fn has_key(&self) -> bool {
@@ -172,31 +162,12 @@ impl Remote {
 /// Fetches a node's metrics in the Prometheus text format.
 pub async fn metrics(url: &str) -> Result<String, BoxError> {
     let remote = Remote::new(url, REGION.to_owned())?;
-    let request = Request::get("/metrics").header(header::HOST, remote.authority.as_str()).body(Full::default())?;
-    let (_, body) = exchange(&mut remote.connect().await?, request).await?;
+    let (_, body) = remote.send(Request::get(format!("{}/metrics", remote.url())).body(Bytes::new())?).await?;
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-async fn handshake(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Sender, BoxError> {
-    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Detach the task that drives the HTTP connection. It ends when hyper's request sender is dropped, and its errors
-    // are returned through that sender.
-    tokio::spawn(connection);
-    Ok(sender)
-}
-
-pub(super) async fn exchange(
-    sender: &mut Sender,
-    request: Request<Full<Bytes>>,
-) -> Result<(StatusCode, Bytes), BoxError> {
-    exchange_with_headers(sender, request).await.map(|response| (response.status(), response.into_body()))
-}
-
-pub(super) async fn exchange_with_headers(
-    sender: &mut Sender,
-    request: Request<Full<Bytes>>,
-) -> Result<http::Response<Bytes>, BoxError> {
-    sender.ready().await?;
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    Ok(http::Response::from_parts(head, Limited::new(body, REPLY_BYTES_MAX).collect().await?.to_bytes()))
+async fn fetch(client: &HttpClient, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+    let advice = "To trust your own certificate, set AWS_CA_BUNDLE to its file; if the node has no TLS, use http://";
+    let sent = client.fetch(request, REPLY_BYTES_MAX).await;
+    sent.map_err(|error| if error.is_tls { format!("{error}. {advice}").into() } else { error.into() })
 }

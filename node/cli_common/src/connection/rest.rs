@@ -1,9 +1,6 @@
 //! A minimal client for the read operations of REST services, such as Lambda, API Gateway and CloudFront.
 
-use super::{
-    CALL_TIMEOUT,
-    remote::{Remote, exchange_with_headers},
-};
+use super::{CALL_TIMEOUT, remote::Remote};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -83,7 +80,7 @@ impl RestClient {
         let sending = async {
             let (target, accept) = (("GET", path, query), ("accept", accept));
             let request = self.remote.signed_at(self.signing_name, target, accept, Bytes::new())?;
-            exchange_with_headers(&mut self.remote.connect().await?, request).await
+            self.remote.send_with_headers(request).await
         };
         let sent = tokio::time::timeout(CALL_TIMEOUT, sending).await;
         sent.unwrap_or_else(|_| Err("the request timed out".into())).map_err(|error| self.failed(error))

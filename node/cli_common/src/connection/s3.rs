@@ -1,9 +1,6 @@
 //! A minimal client for the bucket notifications of the S3 API.
 
-use super::{
-    dynamodb::Refusal,
-    remote::{Remote, exchange},
-};
+use super::{dynamodb::Refusal, remote::Remote};
 use bytes::Bytes;
 use http::StatusCode;
 use stator_object_events_state::parse_error_xml;
@@ -58,6 +55,6 @@ impl S3 {
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), BoxError> {
         let request = self.0.signed_at("s3", line, header, body)?;
-        exchange(&mut self.0.connect().await?, request).await
+        self.0.send(request).await
     }
 }

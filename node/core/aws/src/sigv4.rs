@@ -9,6 +9,9 @@
 //! - As in AWS, a request can be replayed within its time window, because SDKs send identical ones in the same second.
 //!
 //! This module uses no clock and no sockets. Its running time is linear in the size of the request.
+//!
+//! No library verifies all that we accept. aws-sigv4 only signs, and keeps the canonical request private.
+//! scratchstack-aws-signature 0.11 must be told the region in advance, and lacks options for our presigned URLs.
 
 mod cached;
 mod canonical;
@@ -16,14 +19,12 @@ mod claims;
 mod date;
 mod detached;
 mod incremental;
-mod signer;
 mod signing_key;
 #[cfg(test)]
 mod tests;
 
 pub use cached::{CachedClaim, CachedHeaders};
 pub use detached::{DetachedSignature, authorize_connection};
-pub use signer::{Signer, SignerHeaders};
 pub use signing_key::{SigningKey, SigningKeyCache};
 
 use crate::Error;

@@ -11,6 +11,7 @@ use crate::{
     status::{BalancerStatus, Drains},
     view::{ClusterView, PartitionStats},
 };
+use stator_backoff::Backoff;
 use stator_catalog::{Catalog, hold::held_until, placement::target, resize::Resizes};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{
@@ -228,7 +229,7 @@ impl Balancer {
         let cooldown = &mut stats.cooldown;
         // A split or merge that succeeds retires the partition. So back off after each, in case it is cancelled.
         if !has_started || matches!(step, Move::Split { .. } | Move::Merge { .. }) {
-            cooldown.retry = now + self.settings.interval.saturating_mul(1 << cooldown.failures.min(6)).min(period);
+            cooldown.retry = now + Backoff { min: self.settings.interval, max: period }.delay(cooldown.failures.min(6));
             cooldown.failures = cooldown.failures.saturating_add(1);
             return;
         }

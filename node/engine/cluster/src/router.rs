@@ -24,7 +24,7 @@ use stator_catalog::{
 };
 use stator_commands::{Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, transactions::Verdict};
 use stator_consensus::Leadership;
-use stator_environment::BoxFuture;
+use stator_environment::{Backoff, BoxFuture};
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use stator_mutants::Mutant;
 use stator_partition::Attempt;
@@ -232,9 +232,7 @@ impl Router {
         let settings = &self.host.settings;
         let wait = match attempts.tries {
             0 | 1 => Duration::ZERO,
-            tries => {
-                (settings.retry_delay_min * 2_u32.saturating_pow((tries - 2).min(16))).min(settings.retry_delay_max)
-            }
+            tries => Backoff { min: settings.retry_delay_min, max: settings.retry_delay_max }.delay(tries - 2),
         };
         if self.elapsed() + wait >= attempts.deadline.0 {
             return Err(Refusal::DeadlinePassed);

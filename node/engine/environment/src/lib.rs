@@ -6,6 +6,8 @@
 
 pub mod age;
 pub mod agreed_time;
+#[cfg(test)]
+mod backoff_tests;
 pub mod budget;
 pub mod clock;
 pub mod disk;
@@ -32,6 +34,7 @@ pub use network::{Handler, Network, NetworkError, Service};
 pub use objects::{Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
 pub use random::{Random, SystemRandom};
 pub use regions::{NoRegions, REGION_BODY_BYTES_MAX, RegionAddress, RegionError, RegionHandler, Regions};
+pub use stator_backoff::Backoff;
 pub use tasks::{ScopedTask, Task, Tasks, TokioTasks};
 
 use std::{sync::Arc, time::Duration};

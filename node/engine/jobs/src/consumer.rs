@@ -20,14 +20,13 @@ use prometheus_client::{
 };
 use stator_catalog::Catalog;
 use stator_cluster::Node;
-use stator_environment::{Register, ScopedTask};
+use stator_environment::{Backoff, Register, ScopedTask};
 use stator_item::{ReplicaId, TableId};
 use stator_replica::Replica;
-use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
-/// Initial backoff before a consumer's failed delivery of changes is restarted. It doubles up to [`RETRY_DELAY_MAX`].
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The delays before a consumer's failed delivery of changes is restarted.
+const BACKOFF: Backoff = Backoff::from_millis(20, 2_000);
 
 /// A consumer of partition change logs. It delivers changes to *units*, such as indexes, regions or event source
 /// mappings.
@@ -113,7 +112,7 @@ impl Runner {
         let environment = self.node.environment();
         let unit_id = C::unit_id(unit);
         let _backlog_guard = BacklogGuard { consumer: C::NAME, unit_id, replica: &replica };
-        let mut wait = RETRY_DELAY_MIN;
+        let mut wait = BACKOFF.min;
         loop {
             let mut leader = PartitionLeader::wait(replica.clone(), (C::NAME, unit_id)).await;
             self.sessions_started.get_or_create(&ConsumerLabel { consumer: C::NAME }).inc();
@@ -124,8 +123,8 @@ impl Runner {
                 let partition = replica.description().id;
                 tracing::debug!(consumer = C::NAME, %partition, unit_id, %error, "consumer session failed");
                 // Reset the retry backoff if delivery ran for a while before it ended.
-                let has_worked = environment.clock.elapsed() >= started + RETRY_DELAY_MAX;
-                wait = if has_worked { RETRY_DELAY_MIN } else { (wait * 2).min(RETRY_DELAY_MAX) };
+                let has_worked = environment.clock.elapsed() >= started + BACKOFF.max;
+                wait = if has_worked { BACKOFF.min } else { BACKOFF.after(wait) };
                 environment.sleep(wait).await;
             }
         }

@@ -6,13 +6,12 @@
 use stator_catalog::{Catalog, Change};
 use stator_cluster::{Node, PartitionOutcome};
 use stator_commands::{Ask, Refusal};
-use stator_environment::ScopedTask;
+use stator_environment::{Backoff, ScopedTask};
 use stator_item::TableId;
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 
-/// Initial delay between attempts. It doubles up to [`RETRY_DELAY_MAX`] while attempts fail without progress.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+/// The delays between attempts. They grow while attempts fail without progress.
+const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// Timeout for a command to all partitions of a table, or for a catalog change.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -62,14 +61,14 @@ pub(crate) async fn run<J: Job>(node: Arc<Node>, poll_interval: Duration, job: A
 
 async fn attempt<J: Job>(node: Arc<Node>, job: Arc<J>, id: J::Id) {
     let environment = node.environment();
-    let (mut wait, mut stalled) = (RETRY_DELAY_MIN, None);
+    let (mut wait, mut stalled) = (BACKOFF.min, None);
     loop {
         match job.work(&id).await {
-            Ok(()) => (wait, stalled) = (RETRY_DELAY_MIN, None),
+            Ok(()) => (wait, stalled) = (BACKOFF.min, None),
             Err(error) => {
                 let (now, progress) = (environment.clock.elapsed(), job.progress(&node.catalog(), &id));
                 let (_, since) = *stalled.insert(stalled.filter(|(at, _)| *at == progress).unwrap_or((progress, now)));
-                wait = if since == now { RETRY_DELAY_MIN } else { (wait * 2).min(RETRY_DELAY_MAX) };
+                wait = if since == now { BACKOFF.min } else { BACKOFF.after(wait) };
                 job.failed(&id, error, now - since).await;
             }
         }

@@ -8,15 +8,14 @@ use stator_commands::{
     Ask,
     messages::{EntityPage, EntityState, InspectEntity, Inspection, ListEntities, ReadEntity, WriteEntity},
 };
-use stator_environment::{AgeClock, Environment};
+use stator_environment::{AgeClock, Backoff, Environment};
 use stator_messages::{Append, Appended, Commit, EntityId, Mode, Refusal, Reply, Settings, Settlement, Write};
 use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// The first delay before a write to an overloaded partition is retried. It doubles up to the maximum.
-const OVERLOAD_DELAY_MIN_MS: u64 = 10;
-const OVERLOAD_DELAY_MAX_MS: u64 = 250;
+/// The delays before a write to an overloaded partition is retried.
+const OVERLOAD_BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
 /// The reason why a command for an entity failed.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
@@ -162,16 +161,17 @@ impl Messages {
         if !waits_if_overloaded(&write) || stator_mutants::is(Mutant::FailOverloadedEntityWrite) {
             return self.write_once(entity, write, by).await;
         }
-        let mut delay_ms = OVERLOAD_DELAY_MIN_MS;
+        let mut retries = 0;
         loop {
             let outcome = self.write_once(entity, write.clone(), by).await;
             let is_overloaded = matches!(outcome, Err(MessagesError::Throttled(stator_commands::Refusal::Overloaded)));
-            if !is_overloaded || self.deadline(Duration::from_millis(2 * delay_ms)) >= by {
+            if !is_overloaded || self.deadline(OVERLOAD_BACKOFF.delay(retries)) >= by {
                 return outcome;
             }
-            let jitter_ms = self.environment.random.next_u64() % delay_ms;
-            self.environment.sleep(Duration::from_millis(delay_ms + jitter_ms)).await;
-            delay_ms = (2 * delay_ms).min(OVERLOAD_DELAY_MAX_MS);
+            self.environment
+                .sleep(OVERLOAD_BACKOFF.delay_with_jitter(retries, self.environment.random.next_u64()))
+                .await;
+            retries += 1;
         }
     }
 

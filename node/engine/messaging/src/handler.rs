@@ -2,14 +2,14 @@
 
 use crate::Targets;
 use stator_catalog::Catalog;
-use stator_environment::BoxFuture;
+use stator_environment::{Backoff, BoxFuture};
 use stator_messages::{Action, DELIVERY_AGE_MAX_MS, DueTime, EntityId, Origin, Settings, Settlement, Stored};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The longest result of [`retry_delay`].
-pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
+pub const RETRY_DELAY_MAX: Duration = BACKOFF.max;
+const BACKOFF: Backoff = Backoff::from_millis(250, 30_000);
 /// The age at which a sender gives a delivery up: an hour before its receivers would refuse it as too old.
 pub const SENDER_AGE_MAX_MS: u64 = DELIVERY_AGE_MAX_MS - 60 * 60 * 1_000;
 
@@ -113,5 +113,5 @@ impl Batch {
 
 /// Returns the backoff of a delivery whose attempts have all failed: 250 ms after the first, doubling up to 30 s.
 pub fn retry_delay(attempts: u32) -> Duration {
-    (RETRY_DELAY_MIN * (1 << attempts.saturating_sub(1).min(16))).min(RETRY_DELAY_MAX)
+    BACKOFF.delay(attempts.saturating_sub(1))
 }

@@ -4,14 +4,15 @@ use crate::{Messages, MessagesError};
 use parking_lot::Mutex;
 use stator_cluster::RECORD_WAIT_MAX;
 use stator_commands::messages::{Receive, WaitForMessage};
+use stator_environment::Backoff;
 use stator_messages::{Claim, EntityId, Mode, Stored};
 use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How often a receive is repeated if other receivers took the due deliveries, or if these had expired.
 const ATTEMPTS_MAX: u32 = 6;
-/// The pause before the second of these attempts. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+/// The pauses between these attempts.
+const BACKOFF: Backoff = Backoff::from_millis(1, 16);
 
 /// The arguments of [`Messages::receive`].
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +102,7 @@ impl Messages {
                     return Ok(deliveries);
                 }
                 // A new leader reports that messages may be due until it has found its due indexes.
-                self.environment.sleep(FIRST_PAUSE).await;
+                self.environment.sleep(BACKOFF.min).await;
             }
         }
         Ok(Vec::new())
@@ -112,7 +113,7 @@ impl Messages {
         let (timeout_ms, deadline) = (visibility_timeout.as_millis() as u64, self.deadline(request_timeout));
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
-                self.environment.sleep(FIRST_PAUSE * (1 << (attempt - 1))).await;
+                self.environment.sleep(BACKOFF.delay(attempt - 1)).await;
             }
             let claim = Claim { mode: Mode::Pull, candidates: Vec::new(), count_max, bytes_max, timeout_ms };
             let received = self.ask(entity, Receive { entity, claim, age_ms: self.age_ms() }, deadline).await?;

@@ -19,7 +19,7 @@ pub use folder::{FolderBuckets, FolderObjects, real_path};
 pub use memory::{MemoryBuckets, MemoryObjects};
 pub use prefix_filter::PrefixFilter;
 #[cfg(feature = "system")]
-pub use s3::{PooledConnector, S3, S3Buckets, S3Location, S3Objects};
+pub use s3::{S3, S3Buckets, S3Location, S3Objects};
 
 /// Maximum length of an object key in bytes, as in S3.
 pub const KEY_BYTES_MAX: usize = 1_024;

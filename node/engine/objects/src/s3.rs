@@ -8,10 +8,9 @@ mod client;
 mod listing;
 mod request;
 
-pub use client::PooledConnector;
-
 use crate::{PrefixFilter, check_bucket_name};
 use bytes::Bytes;
+use client::PooledConnector;
 use http::{Method, StatusCode};
 use object_store::{
     RetryConfig,
@@ -44,7 +43,7 @@ impl S3 {
         if !is_region(&region) {
             return Err(format!("AWS_REGION: {region:?} is not a valid region name"));
         }
-        let connector = PooledConnector::new(tls);
+        let connector = PooledConnector::new(tls)?;
         let retry = RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(10), ..Default::default() };
         let builder = builder.with_bucket_name("any").with_http_connector(connector.clone()).with_retry(retry);
         let store = builder.build().map_err(|error| format!("invalid AWS environment variables: {error}"))?;

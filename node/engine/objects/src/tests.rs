@@ -131,19 +131,32 @@ mod system {
         assert!(matches!(objects.list("", None).await, Err(ObjectError::NoSuchBucket(_))));
     }
 
-    /// To run this test against an S3 server, set `STATOR_TEST_S3=http://127.0.0.1:5000` and the AWS environment
-    /// variables, and create an empty bucket named `contract`.
-    #[tokio::test]
-    #[ignore = "requires an S3 server"]
     #[allow(deprecated, reason = "the whole program uses ring as its crypto provider")]
-    async fn s3_store_satisfies_object_store_contract() {
+    fn s3_server(endpoint: &str) -> Arc<S3> {
         let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let tls = tls
             .with_safe_default_protocol_versions()
             .expect("ring should support the default TLS versions")
             .with_root_certificates(rustls::RootCertStore::empty());
-        let endpoint = std::env::var("STATOR_TEST_S3").expect("STATOR_TEST_S3 should be set");
-        let server = S3::new(Some(&endpoint), tls.with_no_client_auth()).expect("the S3 settings should be valid");
+        S3::new(Some(endpoint), tls.with_no_client_auth()).expect("the S3 settings should be valid")
+    }
+
+    /// The HTTP client would remove the segment, and so address another object.
+    #[tokio::test]
+    async fn s3_key_with_a_dot_segment_is_refused_before_any_request() {
+        let objects = s3_server("http://127.0.0.1:1").objects(&"s3://bucket/folder".parse().expect("a valid location"));
+        for key in ["../x", "a/./b", "a/..", "."] {
+            assert!(matches!(objects.put(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
+            assert!(matches!(objects.get(key, ALL, None).await, Err(ObjectError::Denied(_))), "{key}");
+        }
+    }
+
+    /// To run this test against an S3 server, set `STATOR_TEST_S3=http://127.0.0.1:5000` and the AWS environment
+    /// variables, and create an empty bucket named `contract`.
+    #[tokio::test]
+    #[ignore = "requires an S3 server"]
+    async fn s3_store_satisfies_object_store_contract() {
+        let server = s3_server(&std::env::var("STATOR_TEST_S3").expect("STATOR_TEST_S3 should be set"));
         for location in ["s3://contract", "s3://contract/a folder/"] {
             let objects = server.objects(&location.parse().expect("parse the S3 location"));
             check_reads_and_writes(&objects).await;

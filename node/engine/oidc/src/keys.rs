@@ -1,12 +1,15 @@
 //! An issuer's public keys (JWKS), and the check of a token's signature.
 
-use crate::token::{Algorithm, Token, TokenError};
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use crate::{
+    crypto,
+    token::{Token, TokenError},
+};
+use jsonwebtoken::{
+    Algorithm, DecodingKey, Validation,
+    errors::ErrorKind,
+    jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse},
+};
 use serde_json::Value;
-
-/// The first byte of an uncompressed elliptic curve point (SEC 1).
-const UNCOMPRESSED_POINT: u8 = 4;
 
 /// The supported signing keys of an issuer.
 #[derive(Debug)]
@@ -15,16 +18,9 @@ pub struct KeySet(Vec<Key>);
 #[derive(Debug)]
 struct Key {
     id: Option<String>,
-    /// The only algorithm that the key may be used with, if the issuer names one.
-    algorithm: Option<Algorithm>,
-    material: Material,
-}
-
-#[derive(Debug)]
-enum Material {
-    Rsa { modulus: Vec<u8>, exponent: Vec<u8> },
-    P256(Vec<u8>),
-    P384(Vec<u8>),
+    /// The algorithms that fit the key's type. If the issuer names one, no other.
+    algorithms: Vec<Algorithm>,
+    material: DecodingKey,
 }
 
 impl KeySet {
@@ -38,24 +34,16 @@ impl KeySet {
     /// Checks the token's signature, and nothing else.
     pub fn check_signature(&self, token: &Token<'_>) -> Result<(), TokenError> {
         let key = self.find(token).ok_or(TokenError::UnknownKey)?;
-        let (message, signature) = (token.signed.as_bytes(), token.signature.as_slice());
-        let outcome = match &key.material {
-            Material::Rsa { modulus, exponent } => {
-                let parameters = match token.algorithm {
-                    Algorithm::Rs384 => &signature::RSA_PKCS1_2048_8192_SHA384,
-                    Algorithm::Rs512 => &signature::RSA_PKCS1_2048_8192_SHA512,
-                    _ => &signature::RSA_PKCS1_2048_8192_SHA256,
-                };
-                RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signature)
-            }
-            Material::P256(point) => {
-                UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point).verify(message, signature)
-            }
-            Material::P384(point) => {
-                UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point).verify(message, signature)
-            }
-        };
-        outcome.map_err(|_| TokenError::InvalidSignature)
+        // The node's own clock decides the validity period, and only the caller knows the audience.
+        let mut validation = Validation::new(token.algorithm);
+        (validation.validate_exp, validation.validate_aud) = (false, false);
+        validation.required_spec_claims.clear();
+        crypto::install_provider();
+        match jsonwebtoken::decode::<Value>(token.text, &key.material, &validation) {
+            Ok(_) => Ok(()),
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => Err(TokenError::InvalidSignature),
+            Err(_) => Err(TokenError::Malformed),
+        }
     }
 
     pub(crate) fn has_key_for(&self, token: &Token<'_>) -> bool {
@@ -65,7 +53,7 @@ impl KeySet {
     /// Returns at most one key, so that a token costs one signature check. A token without a key id is accepted only if
     /// one key fits its algorithm.
     fn find(&self, token: &Token<'_>) -> Option<&Key> {
-        let mut keys = self.0.iter().filter(|key| key.supports(token.algorithm));
+        let mut keys = self.0.iter().filter(|key| key.algorithms.contains(&token.algorithm));
         match token.key_id {
             Some(_) => keys.find(|key| key.id == token.key_id),
             None => keys.next().filter(|_| keys.next().is_none()),
@@ -75,34 +63,31 @@ impl KeySet {
 
 impl Key {
     fn parse(key: &Value) -> Option<Key> {
-        let text = |name: &str| key.get(name).and_then(Value::as_str);
-        // Some issuers pad these values, although RFC 7518 forbids it.
-        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
-        // Some issuers write a leading zero, which ring rejects.
-        let number = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
-        let point = || Some([vec![UNCOMPRESSED_POINT], bytes("x")?, bytes("y")?].concat());
-        if text("use").is_some_and(|purpose| purpose != "sig") {
+        let Jwk { common, algorithm: parameters } = serde_json::from_value(key.clone()).ok()?;
+        if common.public_key_use.is_some_and(|purpose| purpose != PublicKeyUse::Signature) {
             return None;
         }
-        let material = match (text("kty")?, text("crv")) {
-            ("RSA", _) => Material::Rsa { modulus: number("n")?, exponent: number("e")? },
-            ("EC", Some("P-256")) => Material::P256(point()?),
-            ("EC", Some("P-384")) => Material::P384(point()?),
+        let (material, mut algorithms) = match parameters {
+            AlgorithmParameters::RSA(key) => (
+                DecodingKey::from_rsa_components(unpadded(&key.n), unpadded(&key.e)),
+                vec![Algorithm::RS256, Algorithm::RS384, Algorithm::RS512],
+            ),
+            AlgorithmParameters::EllipticCurve(key) => {
+                let algorithm = match key.curve {
+                    EllipticCurve::P256 => Algorithm::ES256,
+                    EllipticCurve::P384 => Algorithm::ES384,
+                    _ => return None,
+                };
+                (DecodingKey::from_ec_components(unpadded(&key.x), unpadded(&key.y)), vec![algorithm])
+            }
             _ => return None,
         };
-        let algorithm = match text("alg") {
-            Some(name) => Some(Algorithm::from_name(name)?),
-            None => None,
-        };
-        Some(Key { id: text("kid").map(str::to_owned), algorithm, material })
+        algorithms.retain(|algorithm| common.key_algorithm.is_none_or(|only| only == (*algorithm).into()));
+        Some(Key { id: common.key_id, algorithms, material: material.ok()? })
     }
+}
 
-    fn supports(&self, algorithm: Algorithm) -> bool {
-        let fits = match self.material {
-            Material::Rsa { .. } => matches!(algorithm, Algorithm::Rs256 | Algorithm::Rs384 | Algorithm::Rs512),
-            Material::P256(_) => algorithm == Algorithm::Es256,
-            Material::P384(_) => algorithm == Algorithm::Es384,
-        };
-        fits && self.algorithm.is_none_or(|only| only == algorithm)
-    }
+/// Some issuers pad the numbers of a key, although RFC 7518 forbids it.
+fn unpadded(number: &str) -> &str {
+    number.trim_end_matches('=')
 }

@@ -236,3 +236,42 @@ fn discovery_document_with_another_issuer_or_a_plain_http_url_is_refused() {
         }
     });
 }
+
+/// A modulus with a leading zero and with padding, and a token that Python's `cryptography` signed with its key.
+const RSA_MODULUS: &str = "\
+    APYqmVAgesmS7iFL3vVsZOfkhMD7qTSZWwH2TgGjixi0ehuhDTvTUbvouO8w13Cid9NGlXxM0eKZDVS-JMjqygTj_3qkiPJQFBkhRUCxn-195VzO\
+    aiVeP2fTCgQrrrfzx8_eOkpaPzPgl3NvA0m5dedhqit1WqS6iXns46byAlXDcY-h0pBpUwj5ghZGGhZ5xIUp5ypGM_vUb-ABK9KQSWvs6YkyLpY-\
+    JpCR1tdUzTV6x2OtyqS7RwgCb5SZ8rUAicwxPqOSahPZt6L44dwQQ2VUjDJyDbwtlCKudxO3uoj626FIUXdQG864sa4CcMbVUlsCSQcP6oX4aDT6\
+    XzIIras=";
+const RSA_TOKEN: &str = "\
+    eyJhbGciOiAiUlMyNTYiLCAia2lkIjogInIifQ.eyJpc3MiOiAiaSIsICJleHAiOiAxfQ.Jx7fNQgNwaDnpeg-E8yC0ZBVQMzUCr4IPutB9HeWXX\
+    1fN-YIfWcCZpAvd2JGIUWtUub8LUOUwQwUlRhBrT7gSHCuiKtn70Zj0EV0bQKW8Ya0V59CUgud_s8QzQhuxRzBqG4NpEtCRkOmv-tnIFYZ5U-fro\
+    gWCLVkuMFtPvuINWM58G-h3g9XLz76YpFVK3t-F5NDL8l1uXsHYMY916SBVRhOGurVcdv6XNfqUK1t9IPpPplmueFMupSlB9lsq9-_1niq6TohEP\
+    tTsbQ5afSmaHr-2f02TmgpNdp-HpP16Lyl6usbX6doW4lbyYeKURaWI5hOGXigab35UJLgbtfhuQ";
+
+#[test]
+fn signature_check_accepts_rsa_beside_ec_with_padded_keys_a_leading_zero_and_a_final_newline() {
+    let signer = Signer::new("a");
+    let mut padded = signer.jwk();
+    padded["x"] = format!("{}=", padded["x"].as_str().unwrap()).into();
+    let keys = json!({ "keys": [{ "kid": 1 }, padded, { "kty": "RSA", "kid": "r", "n": RSA_MODULUS, "e": "AQAB" }] });
+    let keys = KeySet::parse(keys.to_string().as_bytes()).unwrap();
+    let check = |token: String| keys.check_signature(&Token::parse(&token).unwrap());
+    for token in [RSA_TOKEN, &signer.token()] {
+        assert_eq!(check(format!("{token}\n")), Ok(()));
+        let other_claims = encode(&json!({ "iss": ISSUER, "sub": "eve", "exp": 1 }));
+        let forged = token.replace(token.split('.').nth(1).unwrap(), &other_claims);
+        assert_eq!(check(forged), Err(TokenError::InvalidSignature));
+    }
+}
+
+#[test]
+fn signature_check_leaves_the_time_and_the_audience_to_its_callers() {
+    let signer = Signer::new("a");
+    let keys = KeySet::parse(json!({ "keys": [signer.jwk()] }).to_string().as_bytes()).unwrap();
+    let header = json!({ "alg": "ES256", "version": 2 });
+    let token = signer.sign(&header, &json!({ "iss": ISSUER, "aud": ["a", "b"], "exp": 1.5 }));
+    let token = Token::parse(&token).unwrap();
+    assert_eq!(keys.check_signature(&token), Ok(()));
+    assert_eq!([301_499, 301_500].map(|now_ms| token.claims.check_time(now_ms)), [Ok(()), Err(TokenError::Expired)]);
+}

@@ -1,12 +1,15 @@
 //! Parses a JWT in the compact serialization, and checks its validity period.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use jsonwebtoken::{Algorithm, TokenData, dangerous::insecure_decode};
 use serde_json::{Map, Value};
 
 /// Maximum length of a token, as in AssumeRoleWithWebIdentity.
 pub const TOKEN_BYTES_MAX: usize = 20_000;
 /// The difference between the issuer's clock and this node's that is tolerated. AWS allows the same.
 const CLOCK_SKEW_MS: u64 = 5 * 60 * 1_000;
+const ALGORITHMS: [Algorithm; 5] =
+    [Algorithm::RS256, Algorithm::RS384, Algorithm::RS512, Algorithm::ES256, Algorithm::ES384];
 
 /// The reason why a token is refused. No message quotes the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -37,36 +40,11 @@ pub enum TokenError {
     IssuerUnavailable,
 }
 
-/// A supported signature algorithm.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Algorithm {
-    Rs256,
-    Rs384,
-    Rs512,
-    Es256,
-    Es384,
-}
-
-impl Algorithm {
-    pub fn from_name(name: &str) -> Option<Algorithm> {
-        Some(match name {
-            "RS256" => Algorithm::Rs256,
-            "RS384" => Algorithm::Rs384,
-            "RS512" => Algorithm::Rs512,
-            "ES256" => Algorithm::Es256,
-            "ES384" => Algorithm::Es384,
-            _ => return None,
-        })
-    }
-}
-
 /// A well-formed token that has not been verified. It is a bearer secret, and so does not implement `Debug`.
 pub struct Token<'t> {
     pub(crate) algorithm: Algorithm,
     pub(crate) key_id: Option<String>,
-    /// The encoded header and payload, which the signature covers.
-    pub(crate) signed: &'t str,
-    pub(crate) signature: Vec<u8>,
+    pub(crate) text: &'t str,
     pub(crate) claims: Claims,
 }
 
@@ -87,19 +65,17 @@ impl<'t> Token<'t> {
     /// Parses a token, which must have the claims `iss` and `exp`. Surrounding white space is ignored, because
     /// clients send a token file as it is.
     pub fn parse(text: &'t str) -> Result<Token<'t>, TokenError> {
-        let parts = (text.len() <= TOKEN_BYTES_MAX).then(|| text.trim_ascii().rsplit_once('.')).flatten();
-        let (signed, signature) = parts.ok_or(TokenError::Malformed)?;
-        let (header, payload) = signed.split_once('.').ok_or(TokenError::Malformed)?;
-        let (header, payload) = object(header).zip(object(payload)).ok_or(TokenError::Malformed)?;
-        let algorithm = header.get("alg").and_then(Value::as_str).and_then(Algorithm::from_name);
-        let algorithm = algorithm.ok_or(TokenError::UnsupportedAlgorithm)?;
+        let text = (text.len() <= TOKEN_BYTES_MAX).then(|| text.trim_ascii()).ok_or(TokenError::Malformed)?;
+        // The claims name the issuer, so they must be read before the signature can be checked.
+        let TokenData { header, claims } = insecure_decode(text).map_err(|_| decoding_error(text))?;
+        if !ALGORITHMS.contains(&header.alg) {
+            return Err(TokenError::UnsupportedAlgorithm);
+        }
         // RFC 7515 requires rejecting a token with a critical extension that the verifier does not implement.
-        if header.contains_key("crit") {
+        if header.crit.is_some() {
             return Err(TokenError::Malformed);
         }
-        let key_id = header.get("kid").map(|id| id.as_str().map(str::to_owned).ok_or(TokenError::Malformed));
-        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| TokenError::Malformed)?;
-        Ok(Token { algorithm, key_id: key_id.transpose()?, signed, signature, claims: Claims::new(payload)? })
+        Ok(Token { algorithm: header.alg, key_id: header.kid, text, claims: Claims::new(claims)? })
     }
 
     /// Returns the claims, which anybody may have written. Use them only to select the issuer and for logging.
@@ -154,6 +130,13 @@ impl Claims {
     }
 }
 
-fn object(encoded: &str) -> Option<Map<String, Value>> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
+/// Explains why a token cannot be decoded. `jsonwebtoken` reports an algorithm that it does not know as invalid JSON.
+fn decoding_error(text: &str) -> TokenError {
+    let header = text.split_once('.').and_then(|(header, _)| URL_SAFE_NO_PAD.decode(header).ok());
+    match header.and_then(|header| serde_json::from_slice::<Value>(&header).ok()) {
+        Some(header) if header["alg"].as_str().is_none_or(|name| name.parse::<Algorithm>().is_err()) => {
+            TokenError::UnsupportedAlgorithm
+        }
+        _ => TokenError::Malformed,
+    }
 }

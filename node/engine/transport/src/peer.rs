@@ -2,14 +2,14 @@
 
 use crate::{lane::Lane, link::Link, network::LocalNode};
 use parking_lot::Mutex;
+use stator_environment::Backoff;
 use stator_item::NodeId;
 use std::{sync::Arc, time::Duration};
 
 /// A link that stayed open this long counts as stable. When a stable link closes, the next one is opened without
 /// backoff.
 const STABLE_UPTIME: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
-const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::from_millis(25, 500);
 
 pub(crate) struct Peer {
     node: NodeId,
@@ -70,11 +70,9 @@ impl Peer {
 }
 
 /// Returns the delay before reconnecting. It doubles with each failure, up to a limit that is low enough to find a
-/// restarted node quickly. Up to 25% of jitter keeps the nodes from all reconnecting at once.
+/// restarted node quickly. Jitter keeps the nodes from all reconnecting at once.
 pub(crate) fn retry_delay(failures: u32, random: u64) -> Duration {
-    let Some(doublings) = failures.checked_sub(1) else { return Duration::ZERO };
-    let full = RETRY_DELAY_MIN.saturating_mul(1 << doublings.min(10)).min(RETRY_DELAY_MAX);
-    full.mul_f64(0.75 + 0.25 * (random as f64 / u64::MAX as f64))
+    failures.checked_sub(1).map_or(Duration::ZERO, |retries| BACKOFF.delay_with_jitter(retries, random))
 }
 
 #[cfg(test)]
@@ -84,9 +82,8 @@ mod tests {
     #[test]
     fn retry_delay_doubles_up_to_the_limit() {
         assert_eq!(retry_delay(0, 7), Duration::ZERO);
-        assert_eq!(retry_delay(1, u64::MAX), RETRY_DELAY_MIN);
-        assert_eq!(retry_delay(2, u64::MAX), RETRY_DELAY_MIN * 2);
-        assert_eq!(retry_delay(u32::MAX, u64::MAX), RETRY_DELAY_MAX);
-        assert_eq!(retry_delay(u32::MAX, 0), RETRY_DELAY_MAX.mul_f64(0.75));
+        for (failures, full) in [(1, BACKOFF.min), (2, BACKOFF.min * 2), (u32::MAX, BACKOFF.max)] {
+            assert!((0..100).all(|random| (full / 2..=full).contains(&retry_delay(failures, random))), "{failures}");
+        }
     }
 }

@@ -25,16 +25,8 @@ struct Credentials {
 impl Credentials {
     /// Returns the request line and the headers of a signed request.
     fn sign(&self, target: &str, body: &str) -> String {
-        let headers: [(&str, &[u8]); 2] = [("host", b"h"), ("x-amz-target", target.as_bytes())];
-        let request = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-        let mut signer = Signer::new(self.access_key.as_str(), self.secret.as_str(), "eu-central-1");
-        let mut head = format!("POST / HTTP/1.1\r\nx-amz-target: {target}");
-        if let Some(token) = &self.token {
-            signer = signer.with_session_token(token.as_str());
-            head = format!("{head}\r\nx-amz-security-token: {token}");
-        }
-        let signed = signer.sign(&request, now_ms());
-        format!("{head}\r\nauthorization: {}\r\nx-amz-date: {}", signed.authorization, signed.date)
+        let signer = Signer::new(self.access_key.as_str(), self.secret.as_str(), "eu-central-1");
+        signed_head(&signer.with_session_token(self.token.as_deref()), target, body)
     }
 }
 

@@ -12,12 +12,12 @@ fn document(statements: &[Value]) -> String {
 async fn authenticate_needs_no_admission_budget_and_always_refuses_an_unsigned_request() {
     for authentication in [Authentication::Verify, Authentication::Anyone] {
         let fixture = Fixture::start_with(Settings { authentication, requests_max: 0, ..Settings::default() }).await;
-        let headers: [(&str, &[u8]); 1] = [("host", b"h")];
-        let request = SignedRequest { method: "PUT", path: "/a%20b", query: "", headers: &headers, body: b"1" };
-        let mut signer = Signer::new(ACCESS_KEY, SECRET, "eu-central-1").with_service("lambda");
-        let signature = signer.sign(&request, Environment::system().clock.wall_ms());
-        let unsigned = || Request::put("/a%20b").header("host", "h").header("x-amz-date", &signature.date);
-        let signed = || unsigned().header("authorization", &signature.authorization);
+        let mut request = Request::put("http://h/a%20b").body(()).unwrap();
+        let signer = Signer::new(ACCESS_KEY, SECRET, "eu-central-1").with_service("lambda");
+        signer.sign(&mut request, b"1", Environment::system().clock.wall_ms()).unwrap();
+        let unsigned =
+            || Request::put("/a%20b").header("host", "h").header("x-amz-date", &request.headers()["x-amz-date"]);
+        let signed = || unsigned().header("authorization", &request.headers()["authorization"]);
         let is_root = |request: request::Builder, body: &[u8], service: &str| {
             let (head, ()) = request.body(()).unwrap().into_parts();
             let caller = PublicCaller::authenticate(&fixture.gateway, (&head, body), service, Peer::default());

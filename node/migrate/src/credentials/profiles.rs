@@ -1,41 +1,59 @@
-//! Parses AWS's shared `config` and `credentials` files.
-//!
-//! Source: AWS SDKs and Tools Reference Guide, "Using shared config and credentials files".
+//! Prepares AWS's shared `config` and `credentials` files for the parser of `aws-config`.
 
-use std::collections::BTreeMap;
+use crate::{Error, https::printable};
+use aws_config::profile::{self, ProfileSet};
+use aws_runtime::env_config::file::{EnvConfigFileKind, EnvConfigFiles};
+use aws_types::os_shim_internal::{Env, Fs};
 
-/// The settings of a profile, by their names in lower case.
-pub type Profile = BTreeMap<String, String>;
-pub type Profiles = BTreeMap<String, Profile>;
-
-/// Merges the profiles of both files. A setting in `credentials` takes precedence. Invalid lines are ignored.
-pub fn parse(config: &str, credentials: &str) -> Profiles {
-    let mut profiles = Profiles::new();
-    add(&mut profiles, config, |section| {
-        section.strip_prefix("profile ").or((section == "default").then_some(section))
-    });
-    add(&mut profiles, credentials, |section| Some(section));
-    profiles
+/// The contents of both files.
+#[derive(Default)]
+pub struct ProfileFiles {
+    config: String,
+    credentials: String,
 }
 
-/// Adds the sections of one file. `profile_name` returns `None` for a section that is not a profile.
-fn add(profiles: &mut Profiles, text: &str, profile_name: fn(&str) -> Option<&str>) {
-    let (mut current, mut setting_indent) = (None, None);
-    for line in text.lines() {
-        let (content, indent) = (line.trim(), line.len() - line.trim_start().len());
-        // Lines that are indented below a setting, such as `s3 =`, belong to that setting.
-        if content.is_empty() || content.starts_with(['#', ';']) || setting_indent.is_some_and(|outer| indent > outer) {
-            continue;
-        }
-        if let Some(header) = content.strip_prefix('[') {
-            let name = header.split_once(']').and_then(|(section, _)| profile_name(section.trim()));
-            current = name.map(|name| profiles.entry(name.trim().trim_matches('"').to_owned()).or_default());
-            setting_indent = None;
-        } else if let Some((key, value)) = content.split_once('=') {
-            setting_indent = Some(indent);
-            if let Some(profile) = current.as_mut().filter(|_| !value.trim().is_empty()) {
-                profile.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
-            }
-        }
+impl ProfileFiles {
+    pub fn new(config: &str, credentials: &str) -> ProfileFiles {
+        ProfileFiles { config: unindent(config), credentials: unindent(credentials) }
     }
+
+    /// Merges the profiles of both files. It never waits.
+    pub async fn parse(&self) -> Result<ProfileSet, Error> {
+        profile::load(&Fs::from_slice(&[]), &Env::from_slice(&[]), &self.for_sdk(), None).await.map_err(|error| {
+            let reason = printable(&std::error::Error::source(&error).unwrap_or(&error).to_string());
+            Error::Precondition(format!("correct AWS's config or credentials file: {reason}"))
+        })
+    }
+
+    /// Leaves out each profile's `endpoint_url`, but not the indented ones of a `services` section.
+    pub fn without_endpoint_urls(&self) -> ProfileFiles {
+        let is_kept = |line: &&str| !line.to_ascii_lowercase().starts_with("endpoint_url");
+        let kept = |text: &str| text.split_inclusive('\n').filter(is_kept).collect();
+        ProfileFiles { config: kept(&self.config), credentials: kept(&self.credentials) }
+    }
+
+    pub fn for_sdk(&self) -> EnvConfigFiles {
+        EnvConfigFiles::builder()
+            .with_contents(EnvConfigFileKind::Config, &self.config)
+            .with_contents(EnvConfigFileKind::Credentials, &self.credentials)
+            .build()
+    }
+}
+
+/// Removes the indentation of settings and comments, which the AWS CLI accepts and `aws-config` refuses. Lines that are
+/// indented below a setting, such as `s3 =`, belong to that setting and stay.
+fn unindent(text: &str) -> String {
+    let mut setting_indent = None;
+    let lines = text.lines().map(|line| {
+        let content = line.trim_start();
+        let indent = line.len() - content.len();
+        if !content.is_empty() && !content.starts_with(['#', ';']) {
+            if setting_indent.is_some_and(|outer| indent > outer) {
+                return line;
+            }
+            setting_indent = (!content.starts_with('[')).then_some(indent);
+        }
+        content
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }

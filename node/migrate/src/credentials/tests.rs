@@ -1,4 +1,5 @@
 use super::*;
+use stator_http_client::HttpOptions;
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::TcpListener,
@@ -30,6 +31,7 @@ source_profile = default
 role_arn = second
 source_profile = assumed
 external_id = a&b
+duration_seconds = 900
 [profile own-source]
 role_arn = r
 source_profile = own-source
@@ -45,6 +47,22 @@ source_profile = cycle
 role_arn = r
 source_profile = default
 mfa_serial = m
+[profile after-mfa]
+role_arn = r
+source_profile = mfa
+[profile login]
+login_session = l
+[profile denied]
+role_arn = denied
+source_profile = default
+[profile no-source]
+role_arn = r
+source_profile = missing
+[profile endpoint]
+  # An indented comment
+  role_arn = r
+  source_profile = default
+  Endpoint_URL = http://127.0.0.1:8000
 [profile empty]
 "#;
 const CREDENTIALS: &str = "
@@ -55,22 +73,19 @@ const CREDENTIALS: &str = "
 aws_access_key_id = from-credentials
 ";
 
-#[allow(deprecated, reason = "the whole program uses ring as its crypto provider")]
-fn config(variables: &[(&str, &str)]) -> AwsConfig {
+async fn config(variables: &[(&str, &str)]) -> AwsConfig {
     let home = tempfile::tempdir().unwrap();
     fs::create_dir(home.path().join(".aws")).unwrap();
     fs::write(home.path().join(".aws/config"), CONFIG).unwrap();
     fs::write(home.path().join(".aws/credentials"), CREDENTIALS).unwrap();
     let common = [("HOME", home.path().to_str().unwrap()), ("AWS_EC2_METADATA_DISABLED", "true")];
     let variables = common.iter().chain(variables).map(|(name, value)| (name.to_string(), value.to_string()));
-    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(rustls::RootCertStore::empty());
-    AwsConfig::load(variables.collect(), PooledConnector::new(tls.with_no_client_auth())).unwrap()
+    AwsConfig::load(variables.collect(), HttpClient::new(HttpOptions::default()).unwrap()).await.unwrap()
 }
 
 /// Returns the id of the access key, or the error.
 async fn key_id(variables: &[(&str, &str)], profile: Option<&str>) -> String {
-    match config(variables).credentials(profile, "eu-west-1") {
+    match config(variables).await.credentials(profile, "eu-west-1").await {
         Ok(credentials) => credentials.access_key().await.map_or_else(|error| error, |key| key.id),
         Err(error) => error.to_string(),
     }
@@ -83,30 +98,37 @@ async fn credentials_come_from_named_profile_then_variables_then_default_profile
     assert_eq!(key_id(&keys, None).await, "variable");
     assert_eq!(key_id(&keys[2..], None).await, "printed");
     assert_eq!(key_id(&[], None).await, "default");
-    assert_eq!(config(&[]).profile_setting(None, "region").unwrap().as_deref(), Some("eu-west-1"));
+    assert_eq!(config(&[]).await.profile_setting(None, "region").unwrap().as_deref(), Some("eu-west-1"));
 }
 
 #[tokio::test]
 async fn unusable_credentials_fail_with_advice() {
     for (profile, expected) in [
-        ("sso", "aws configure export-credentials --profile sso"),
+        ("sso", "needs sso_account_id"),
+        ("login", "aws configure export-credentials --profile login"),
+        ("after-mfa", "uses mfa_serial"),
+        ("no-source", "missing does not exist"),
         ("mfa", "uses mfa_serial"),
         ("cycle", "no credentials with which to assume its role"),
         ("from-variables", "no credentials with which to assume its role"),
-        ("failing", "credential_process failed"),
+        ("failing", "exit status: 3"),
         ("company", "does not exist"),
         ("empty", "no AWS credentials were found"),
     ] {
         let error = key_id(&[], Some(profile)).await;
         assert!(error.contains(expected), "{error}");
     }
+    let keys = [("AWS_ACCESS_KEY_ID", "variable"), ("AWS_SECRET_ACCESS_KEY", "s")];
+    assert!(key_id(&keys, Some("empty")).await.starts_with(NO_CREDENTIALS));
     assert!(key_id(&[("AWS_ACCESS_KEY_ID", "a")], None).await.starts_with("set both"));
 }
 
-#[test]
-fn target_profile_needs_a_key_and_may_not_have_a_role() {
-    for (profile, is_accepted) in [("both", true), ("process", true), ("empty", false), ("own-source", false)] {
-        assert_eq!(config(&[]).target_credentials(profile).is_ok(), is_accepted, "{profile}");
+#[tokio::test]
+async fn target_profile_needs_a_key_and_may_not_have_a_role() {
+    for (profile, is_accepted) in
+        [("both", true), ("process", true), ("empty", false), ("sso", false), ("own-source", false)]
+    {
+        assert_eq!(config(&[]).await.target_credentials(profile).is_ok(), is_accepted, "{profile}");
     }
 }
 
@@ -124,13 +146,20 @@ fn fake_sts(requests_max: usize) -> (String, mpsc::Receiver<String>) {
             let mut form = vec![0_u8; length.parse::<usize>().unwrap()];
             reader.read_exact(&mut form).unwrap();
             request.push_str(&String::from_utf8(form).unwrap());
+            let action = request.split_once("Action=").and_then(|(_, rest)| rest.split('&').next()).unwrap();
+            let (status, body) = if request.contains("RoleArn=denied") {
+                let error = "<Error><Code>AccessDenied</Code><Message>no</Message></Error>";
+                ("403 Forbidden", format!("<ErrorResponse>{error}</ErrorResponse>"))
+            } else {
+                let key = format!(
+                    "<Credentials><AccessKeyId>role-{number}</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+                     <SessionToken>token-{number}</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>\
+                     </Credentials>"
+                );
+                ("200 OK", format!("<{action}Response><{action}Result>{key}</{action}Result></{action}Response>"))
+            };
             sender.send(request).unwrap();
-            let body = format!(
-                "<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>role-{number}</AccessKeyId>\
-                 <SecretAccessKey>s</SecretAccessKey><SessionToken>token-{number}</SessionToken>\
-                 <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>"
-            );
-            let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
+            let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}", body.len());
             reader.get_mut().write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
         }
     });
@@ -140,15 +169,18 @@ fn fake_sts(requests_max: usize) -> (String, mpsc::Receiver<String>) {
 #[tokio::test]
 async fn roles_are_assumed_in_order_and_renewed_before_they_expire() {
     let (url, requests) = fake_sts(4);
-    let credentials = config(&[("AWS_ENDPOINT_URL_STS", url.as_str())]).credentials(Some("chained"), "eu-west-1");
-    let credentials = credentials.unwrap();
+    let config = config(&[("AWS_ENDPOINT_URL_STS", url.as_str())]).await;
+    let credentials = config.credentials(Some("chained"), "eu-west-1").await.unwrap();
     for _ in 0..2 {
         assert_eq!(credentials.access_key().await.unwrap().id, "role-1");
     }
     let (first, second) = (requests.recv().unwrap(), requests.recv().unwrap());
     assert!(first.contains("Credential=default/") && first.contains("/eu-west-1/sts/aws4_request"), "{first}");
     assert!(second.contains("Credential=role-0/") && second.contains("x-amz-security-token: token-0"), "{second}");
-    assert!(second.ends_with("&RoleArn=second&RoleSessionName=stator%2Dmigrate&ExternalId=a%26b"), "{second}");
+    for parameter in ["&RoleArn=second", "&RoleSessionName=stator-migrate", "&ExternalId=a%26b", "&DurationSeconds=900"]
+    {
+        assert!(second.contains(parameter), "{second}");
+    }
 
     let renewal_ms = std::mem::take(&mut credentials.cached.lock().await.as_mut().unwrap().1);
     assert_eq!(renewal_ms, 4_102_444_800_000 - RENEWAL_MARGIN_MS);
@@ -166,23 +198,46 @@ async fn role_is_assumed_with_the_key_of_its_own_profile_or_of_the_variables() {
     }
 }
 
-#[test]
-fn sts_is_called_in_the_given_region_and_its_error_is_reported() {
-    let config = config(&[("AWS_ENDPOINT_URL", "http://127.0.0.1:8000")]);
-    assert_eq!(config.sts_url("cn-north-1"), "https://sts.cn-north-1.amazonaws.com.cn");
-    let error = |body: &str| assume_role::parse_response(http::StatusCode::FORBIDDEN, body.as_bytes()).err().unwrap();
-    let denied = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>";
-    assert_eq!(error(denied), "no (AccessDenied)");
-    assert!(error("<html>").contains("HTTP 403"));
+#[tokio::test]
+async fn web_identity_in_the_variables_precedes_the_default_profile_but_not_a_named_one() {
+    let ((url, requests), file) = (fake_sts(1), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&file, "jwt").unwrap();
+    let variables =
+        [("AWS_ENDPOINT_URL_STS", &*url), ("AWS_ROLE_ARN", "r"), (TOKEN_FILE, file.path().to_str().unwrap())];
+    assert!(key_id(&variables, Some("empty")).await.starts_with(NO_CREDENTIALS));
+    assert_eq!(key_id(&variables, None).await, "role-0");
+    assert!(requests.recv().unwrap().contains("WebIdentityToken=jwt"));
 }
 
-#[test]
-fn process_output_needs_version_1_and_a_valid_expiration() {
-    let expiry_ms = |rest: &str| {
-        let output = format!(r#"{{"AccessKeyId":"a","SecretAccessKey":"b",{rest}}}"#);
-        process::parse_output(output.as_bytes()).map(|(_, expiry_ms)| expiry_ms)
+#[tokio::test]
+async fn error_of_sts_is_reported() {
+    let (url, _requests) = fake_sts(1);
+    let error = key_id(&[("AWS_ENDPOINT_URL_STS", &url)], Some("denied")).await;
+    assert!(error.contains("AccessDenied"), "{error}");
+}
+
+#[tokio::test]
+async fn sts_is_called_in_the_given_region_and_never_at_the_general_endpoint() {
+    let mut config = config(&[("AWS_ENDPOINT_URL", "http://127.0.0.1:8000")]).await;
+    // Without addresses nothing is sent, and the error names the host.
+    config.http = HttpClient::new(HttpOptions { addresses: Some(Vec::new()), ..HttpOptions::default() }).unwrap();
+    for profile in ["assumed", "endpoint"] {
+        let credentials = config.credentials(Some(profile), "cn-north-1").await.unwrap();
+        let error = credentials.access_key().await.err().unwrap();
+        assert!(error.contains("no response from sts.cn-north-1.amazonaws.com.cn:"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn process_output_needs_version_1_and_a_valid_expiration_and_is_never_quoted() {
+    let renewal_ms = async |rest: &str| {
+        let command = format!(r#"echo '{{"AccessKeyId":"a","SecretAccessKey":"hidden",{rest}}}'"#);
+        let credentials = Credentials::new(Provider::new(CredentialProcessProvider::new(command)));
+        assert!(!credentials.access_key().await.is_err_and(|error| error.contains("hidden")));
+        credentials.cached.into_inner().map(|(_, renewal_ms)| renewal_ms)
     };
-    assert_eq!(expiry_ms(r#""Version":1,"Expiration":"1970-01-01T00:00:02+00:00""#), Some(2_000));
-    assert_eq!(expiry_ms(r#""Version":1,"Expiration":"soon""#), None);
-    assert_eq!(expiry_ms(r#""Version":2"#), None);
+    let expected = Some(4_102_444_800_000 - RENEWAL_MARGIN_MS);
+    assert_eq!(renewal_ms(r#""Version":1,"Expiration":"2100-01-01T00:00:00+00:00""#).await, expected);
+    assert_eq!(renewal_ms(r#""Version":1,"Expiration":"soon""#).await, None);
+    assert_eq!(renewal_ms(r#""Version":2"#).await, None);
 }

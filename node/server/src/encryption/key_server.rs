@@ -7,14 +7,12 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{Request, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use stator_aws::sigv4::{SignedRequest, Signer};
 use stator_encryption::master::{MasterError, Operation, ServerKey};
 use stator_environment::{Clock, SystemClock};
+use stator_http_client::{HttpClient, HttpOptions};
 use stator_objects::S3;
-use std::{error::Error, fs, net::IpAddr};
+use stator_signer::Signer;
+use std::{fs, net::IpAddr};
 use zeroize::Zeroizing;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -25,6 +23,7 @@ struct Head {
     headers: Vec<(&'static str, String)>,
     /// A file with further CAs to trust.
     ca_file: Option<String>,
+    signer: Option<Signer>,
 }
 
 /// Applies `operation` to `input` on the server. Opens a new connection, because calls are rare. Has no timeout.
@@ -33,23 +32,24 @@ pub(super) async fn call(
     operation: Operation,
     input: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, MasterError> {
-    let body = key.request(operation, input);
-    let Head { url, headers, ca_file } = match key {
+    let body = Bytes::from_owner(key.request(operation, input));
+    let Head { url, headers, ca_file, signer } = match key {
         ServerKey::Vault { mount, name } => vault_head(mount, name, operation)?,
-        ServerKey::Kms(id) => kms_head(id, operation, &body).await?,
+        ServerKey::Kms(id) => kms_head(id, operation).await?,
     };
     let request = headers.into_iter().fold(Request::post(url), |request, (name, value)| request.header(name, value));
-    let request = request.body(Full::new(Bytes::from_owner(body)));
-    let request = request.map_err(|error| MasterError::Refused(format!("invalid credentials: {error}")))?;
+    let request = request.body(body.clone());
+    let mut request = request.map_err(|error| MasterError::Refused(format!("invalid credentials: {error}")))?;
+    if let Some(signer) = signer {
+        let signed = signer.sign(&mut request, &body, SystemClock.wall_ms());
+        signed.map_err(|error| MasterError::Refused(error.to_string()))?;
+    }
 
     let tls = trust::key_server_config(ca_file).map_err(MasterError::Refused)?;
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-    let client = Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector);
-    let response = client.request(request).await.map_err(|error| unavailable(&error))?;
-    let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-    let body = Zeroizing::new(Vec::from(body.map_err(|error| unavailable(&*error))?.to_bytes()));
-    key.response(operation, status, &body)
+    let unavailable = |error| MasterError::Unavailable(format!("cannot reach the key server: {error}"));
+    let client = HttpClient::new(HttpOptions { tls: Some(tls), ..HttpOptions::default() }).map_err(unavailable)?;
+    let (head, body) = client.fetch(request, RESPONSE_BYTES_MAX).await.map_err(unavailable)?.into_parts();
+    key.response(operation, head.status.as_u16(), &Zeroizing::new(Vec::from(body)))
 }
 
 fn vault_head(mount: &str, name: &str, operation: Operation) -> Result<Head, MasterError> {
@@ -68,10 +68,10 @@ fn vault_head(mount: &str, name: &str, operation: Operation) -> Result<Head, Mas
     let url = checked_url(&address, &format!("/v1/{mount}/{action}/{name}"))?;
     let mut headers = vec![("content-type", "application/json".to_owned()), ("x-vault-token", token.trim().to_owned())];
     headers.extend(variable("VAULT_NAMESPACE").map(|namespace| ("x-vault-namespace", namespace)));
-    Ok(Head { url, headers, ca_file: variable("VAULT_CACERT") })
+    Ok(Head { url, headers, ca_file: variable("VAULT_CACERT"), signer: None })
 }
 
-async fn kms_head(key_id: &str, operation: Operation, body: &[u8]) -> Result<Head, MasterError> {
+async fn kms_head(key_id: &str, operation: Operation) -> Result<Head, MasterError> {
     // Use the same credentials as for S3.
     let tls = trust::key_server_config(None).map_err(MasterError::Refused)?;
     let aws = S3::new(None, tls).map_err(MasterError::Refused)?;
@@ -88,17 +88,13 @@ async fn kms_head(key_id: &str, operation: Operation, body: &[u8]) -> Result<Hea
         Operation::Encrypt => "TrentService.Encrypt",
         Operation::Decrypt => "TrentService.Decrypt",
     };
-    let mut headers = vec![
+    let headers = vec![
         ("host", url.authority().map(ToString::to_string).unwrap_or_default()),
         ("content-type", "application/x-amz-json-1.1".to_owned()),
         ("x-amz-target", target.to_owned()),
     ];
-    headers.extend(token.map(|token| ("x-amz-security-token", token)));
-    let signed: Vec<(&str, &[u8])> = headers.iter().map(|(name, value)| (*name, value.as_bytes())).collect();
-    let request = SignedRequest { method: "POST", path: url.path(), query: "", headers: &signed, body };
-    let signature = Signer::new(id, secret, region).with_service("kms").sign(&request, SystemClock.wall_ms());
-    headers.extend([("x-amz-date", signature.date), ("authorization", signature.authorization)]);
-    Ok(Head { url, headers, ca_file: None })
+    let signer = Signer::new(id, secret, region).with_service("kms").with_session_token(token.as_deref());
+    Ok(Head { url, headers, ca_file: None, signer: Some(signer) })
 }
 
 /// Joins a server's address and a path. Refuses plain HTTP to another machine, because keys would cross the network.
@@ -115,16 +111,6 @@ fn checked_url(address: &str, path: &str) -> Result<Uri, MasterError> {
     url.ok_or_else(|| {
         MasterError::Refused("the key server's address must start with https://, or http:// on loopback".to_owned())
     })
-}
-
-/// Includes the error's causes, because hyper's own message omits the reason.
-fn unavailable(error: &dyn Error) -> MasterError {
-    let (mut text, mut cause) = (format!("cannot reach the key server: {error}"), error.source());
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    MasterError::Unavailable(text)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::settings::LogFormat;
 use parking_lot::Mutex;
+use stator_environment::Backoff;
 use std::{
     collections::HashMap,
     fmt,
@@ -16,8 +17,8 @@ use tracing_subscriber::{
 
 /// Number of times a warning is logged before rate limiting starts.
 const INITIAL_BURST: u32 = 3;
-/// The first suppression period of a repeated warning. It doubles each time the warning is logged again.
-const INITIAL_PAUSE: Duration = Duration::from_secs(60);
+/// The suppression periods of a repeated warning. They grow each time the warning is logged again.
+const PAUSES: Backoff = Backoff { min: Duration::from_secs(60), max: Duration::MAX };
 /// A warning's rate limit is reset once the warning has not occurred for this long.
 const RESET_AFTER: Duration = Duration::from_secs(3_600);
 /// Log fields that distinguish warnings from the same call site. Partition and request IDs are excluded, because when
@@ -100,8 +101,7 @@ impl Repeats {
         let repeat =
             self.0.entry(subject).or_insert(Repeat { seen_at: now, written_at: now, written: 0, suppressed: 0 });
         repeat.seen_at = now;
-        let pause =
-            repeat.written.checked_sub(INITIAL_BURST).map(|pauses| INITIAL_PAUSE * 2_u32.saturating_pow(pauses));
+        let pause = repeat.written.checked_sub(INITIAL_BURST).map(|pauses| PAUSES.delay(pauses));
         if now - repeat.written_at < pause.unwrap_or_default() {
             repeat.suppressed += 1;
             return None;

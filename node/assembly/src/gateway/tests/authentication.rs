@@ -9,9 +9,9 @@ use hmac::{Hmac, KeyInit, Mac};
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use sha2::{Digest, Sha256};
-use stator_aws::sigv4::Signer;
 use stator_environment::{Clock, SystemClock};
 use stator_gateway::Settings;
+use stator_signer::Signer;
 
 const BODY: &str = "{}";
 const MINUTE_MS: u64 = 60_000;
@@ -28,8 +28,8 @@ fn signing() -> SigningOptions {
 }
 
 fn signed(host: &str, by: SigningOptions) -> Request<Full<Bytes>> {
-    let mut signer = Signer::new(by.access_key, by.secret, "mars-north-1");
-    sign(request("ListTables", BODY), (host, BODY), &mut signer, by.now_ms)
+    let signer = Signer::new(by.access_key, by.secret, "mars-north-1");
+    sign(request("ListTables", BODY), (host, BODY), &signer, by.now_ms)
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn presigned_requests_are_verified() {
     assert_eq!(client.send(with(&longer)).await.error(), (400, "InvalidSignatureException".into()));
 }
 
-/// Builds a presigned query string by hand, following the specification, because our signer only produces headers.
+/// Builds a presigned query string by hand, following the specification, because `Signer` only produces headers.
 fn presigned_query(host: &str, date: &str) -> String {
     let day = &date[..8];
     let scope = format!("{day}/us-east-1/dynamodb/aws4_request");

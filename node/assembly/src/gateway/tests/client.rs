@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value as Json;
-use stator_aws::sigv4::{SignedRequest, Signer};
+use stator_signer::Signer;
 use tokio::net::TcpStream;
 
 /// A fully received HTTP reply.
@@ -184,15 +184,14 @@ pub fn request(operation: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> 
 pub fn sign(
     mut request: Request<Full<Bytes>>,
     (host, body): (&str, &str),
-    signer: &mut Signer,
+    signer: &Signer,
     now_ms: u64,
 ) -> Request<Full<Bytes>> {
     let target = request.headers()["x-amz-target"].clone();
-    let headers: [(&str, &[u8]); 2] = [("host", host.as_bytes()), ("x-amz-target", target.as_bytes())];
-    let unsigned = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-    let signature = signer.sign(&unsigned, now_ms);
-    set(&mut request, "authorization", &signature.authorization);
-    set(&mut request, "x-amz-date", &signature.date);
+    let mut signed = Request::post("/").header("host", host).header("x-amz-target", target).body(()).unwrap();
+    signer.sign(&mut signed, body.as_bytes(), now_ms).unwrap();
+    signed.headers_mut().remove("host");
+    request.headers_mut().extend(signed.into_parts().0.headers);
     request
 }
 

@@ -4,9 +4,7 @@ mod attribute_lists;
 mod sessions;
 
 use super::fixture::{ACCESS_KEY, Edge, SECRET, no_auth, with_timeout};
-use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use stator_aws::sigv4::{SignedRequest, Signer};
 use stator_catalog::{BillingSpec, Change, ResourcePolicyChange, TableSpec};
 use stator_cluster::Accelerators;
 use stator_cluster::{Deadline, Tables};
@@ -14,6 +12,7 @@ use stator_dax_protocol::{EMPTY_LIST, Framer, Head, attribute_list_id, write_byt
 use stator_dax_service::server::{self, ListLimits};
 use stator_environment::{Clock, SystemClock};
 use stator_gateway::Settings;
+use stator_signer::Signer;
 use std::{net::SocketAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -115,22 +114,17 @@ impl Client {
 
 /// Builds the `AuthorizeConnection` message that clients send before their first request.
 fn authorization(access_key: &str, secret: &str, now_ms: u64) -> Vec<u8> {
-    let unsigned = SignedRequest { method: "POST", path: "/", query: "", headers: &[("host", b"")], body: b"" };
-    let date = Signer::new(access_key, secret, "us-east-1").sign(&unsigned, now_ms).date.to_owned();
+    let mut request = http::Request::post("https://dax.amazonaws.com/").body(()).unwrap();
+    Signer::new(access_key, secret, "us-east-1").with_service("dax").sign(&mut request, b"", now_ms).unwrap();
+    let [date, authorization] = ["x-amz-date", "authorization"].map(|name| request.headers()[name].to_str().unwrap());
     let scope = format!("{}/us-east-1/dax/aws4_request", &date[..8]);
     let canonical = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
     let canonical = format!("POST\n/\n\nhost:dax.amazonaws.com\nx-amz-date:{date}\n\nhost;x-amz-date\n{canonical}");
     let hash = hex::encode(<Sha256 as sha2::Digest>::digest(canonical));
     let text = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{hash}");
-    let mac = |key: &[u8], part: &str| {
-        let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length");
-        mac.update(part.as_bytes());
-        mac.finalize().into_bytes().to_vec()
-    };
-    let key = scope.split('/').fold(format!("AWS4{secret}").into_bytes(), |key, part| mac(&key, part));
     let mut out = b"\x01\x1a\x58\xc2\x33\x6b".to_vec();
     write_text(access_key, &mut out);
-    write_text(&hex::encode(mac(&key, &text)), &mut out);
+    write_text(authorization.rsplit_once('=').unwrap().1, &mut out);
     write_bytes(text.as_bytes(), &mut out);
     out.extend(b"\xf6\xf6");
     out

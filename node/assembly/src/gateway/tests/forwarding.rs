@@ -9,11 +9,11 @@ use bytes::Bytes;
 use flate2::{Compression, read::GzEncoder};
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use stator_aws::sigv4::Signer;
 use stator_catalog::Secret;
 use stator_environment::{Clock, SystemClock};
 use stator_gateway::Settings;
 use stator_global_tables_service::{ClientReply, ClientRequest, ForwardedRequestHandler};
+use stator_signer::Signer;
 use std::io::Read;
 
 const OWN_REGION: &str = "eu-central-1";
@@ -33,8 +33,8 @@ async fn forwarded(request: Request<Full<Bytes>>) -> ClientRequest {
 }
 
 fn signed(operation: &str, region: &str, secret: &str) -> Request<Full<Bytes>> {
-    let mut signer = Signer::new(ACCESS_KEY, secret, region);
-    let mut request = sign(request(operation, "{}"), ("home:8000", "{}"), &mut signer, SystemClock.wall_ms());
+    let signer = Signer::new(ACCESS_KEY, secret, region);
+    let mut request = sign(request(operation, "{}"), ("home:8000", "{}"), &signer, SystemClock.wall_ms());
     set(&mut request, "host", "home:8000");
     request
 }

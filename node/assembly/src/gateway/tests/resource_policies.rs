@@ -5,7 +5,6 @@ use super::{
     fixture::{ACCESS_KEY, Edge, SECRET, no_auth},
 };
 use serde_json::{Value as Json, json};
-use stator_aws::sigv4::Signer;
 use stator_catalog::{Change, Secret};
 use stator_cluster::{Deadline, Tables};
 use stator_dynamodb_api::Operation;
@@ -16,6 +15,7 @@ use stator_lambda_state::{
     FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
     LoggingConfig, UploadedCode,
 };
+use stator_signer::Signer;
 use std::{collections::BTreeMap, time::Duration};
 
 const TABLE: &str = "arn:aws:dynamodb:eu-central-1:000000000000:table/music";
@@ -25,13 +25,12 @@ const ADA: &str = "arn:aws:iam::000000000000:user/ADA";
 pub struct SignedClient {
     client: Client,
     signer: Signer,
-    token: Option<String>,
 }
 
 impl SignedClient {
     pub async fn new(edge: &Edge, access_key: &str, secret: &str) -> SignedClient {
         let signer = Signer::new(access_key, secret, "eu-central-1");
-        SignedClient { client: Client::connect(edge).await, signer, token: None }
+        SignedClient { client: Client::connect(edge).await, signer }
     }
 
     pub async fn call(&mut self, operation: &str, body: Json) -> Reply {
@@ -41,10 +40,7 @@ impl SignedClient {
             set(&mut request, "x-amz-target", &format!("DynamoDBStreams_20120810.{operation}"));
         }
         let host = self.client.host().to_owned();
-        let mut signed = sign(request, (&host, &body), &mut self.signer, SystemClock.wall_ms());
-        if let Some(token) = &self.token {
-            set(&mut signed, "x-amz-security-token", token);
-        }
+        let signed = sign(request, (&host, &body), &self.signer, SystemClock.wall_ms());
         self.client.send(signed).await
     }
 
@@ -411,8 +407,9 @@ async fn function_is_authorized_as_a_session_of_its_role() {
     let id = catalog.functions().get("orders").expect("the function should exist").id;
     let key = SessionKey::of(&catalog, SystemClock.wall_ms()).expect("the cluster should be bootstrapped");
     let session = key.issue(id, "arn:aws:iam::000000000000:role/service/reader", SystemClock.wall_ms() + 60_000, 7);
-    let signer = Signer::new(session.access_key, session.secret, "eu-central-1").with_session_token(&session.token);
-    let mut function = SignedClient { client: Client::connect(&edge).await, signer, token: Some(session.token) };
+    let signer =
+        Signer::new(session.access_key, session.secret, "eu-central-1").with_session_token(Some(&session.token));
+    let mut function = SignedClient { client: Client::connect(&edge).await, signer };
 
     root.put_policy(TABLE, &deny_policy("arn:aws:iam::000000000000:role/other", "*", "*")).await;
     function.ok("Scan", json!({"TableName": "music"})).await;

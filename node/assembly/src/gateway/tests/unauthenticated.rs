@@ -10,9 +10,9 @@ use http_body_util::Full;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
-use stator_aws::sigv4::Signer;
 use stator_environment::{Clock, SystemClock};
 use stator_gateway::Settings;
+use stator_signer::Signer;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -27,16 +27,16 @@ async fn authenticated_client(edge: &Edge) -> Client {
 
 async fn list_tables(client: &mut Client) -> StatusCode {
     let host = client.host().to_owned();
-    let mut signer = Signer::new(ACCESS_KEY, SECRET, "us-east-1");
-    client.send(sign(request("ListTables", "{}"), (&host, "{}"), &mut signer, SystemClock.wall_ms())).await.status
+    let signer = Signer::new(ACCESS_KEY, SECRET, "us-east-1");
+    client.send(sign(request("ListTables", "{}"), (&host, "{}"), &signer, SystemClock.wall_ms())).await.status
 }
 
 /// Sends the headers and `sent` bytes of a longer body, then stalls. The request has an invalid signature for the
 /// access key `key`, or for an unknown key.
 async fn slow_upload(edge: &Edge, key: Option<&str>, sent: usize) -> TcpStream {
     let host = edge.address.to_string();
-    let mut signer = Signer::new(key.unwrap_or("nobody"), "not the secret", "us-east-1");
-    let signed = sign(request("PutItem", ""), (&host, ""), &mut signer, SystemClock.wall_ms());
+    let signer = Signer::new(key.unwrap_or("nobody"), "not the secret", "us-east-1");
+    let signed = sign(request("PutItem", ""), (&host, ""), &signer, SystemClock.wall_ms());
     let mut head = format!("POST / HTTP/1.1\r\nhost: {host}\r\ncontent-length: 1000000\r\n");
     for (name, value) in signed.headers() {
         head += &format!("{name}: {}\r\n", value.to_str().expect("the value should be a string"));

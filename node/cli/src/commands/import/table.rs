@@ -1,6 +1,6 @@
 //! Finds or creates the target table of an import.
 
-use crate::commands::connection::dynamodb::{Backoff, DynamoDb};
+use crate::commands::connection::dynamodb::{DynamoDb, Retries};
 use serde_json::{Value, json};
 use stator_item::KeyType;
 use stator_server::error::ServerError;
@@ -33,7 +33,7 @@ pub struct Table {
 
 impl Table {
     pub async fn find_or_create(client: &mut DynamoDb, name: &str, key: &[KeyColumn]) -> Result<Table, ServerError> {
-        let mut backoff = Backoff::default();
+        let mut retries = Retries::default();
         loop {
             match client.call("DescribeTable", json!({ "TableName": name }).to_string()).await {
                 Ok(reply) if matches!(reply["Table"]["TableStatus"].as_str(), Some("ACTIVE" | "UPDATING")) => {
@@ -43,7 +43,7 @@ impl Table {
                 Err(refusal) if refusal.name != "ResourceNotFoundException" => return Err(refusal.into()),
                 Err(_) => create(client, name, key).await?,
             }
-            if !backoff.wait().await {
+            if !retries.wait().await {
                 return Err(ServerError::Administration(format!(
                     "timed out waiting for table {name} to become ACTIVE"
                 )));

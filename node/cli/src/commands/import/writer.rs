@@ -2,7 +2,7 @@
 //! one wins.
 
 use super::table::Table;
-use crate::commands::connection::dynamodb::{Backoff, DynamoDb, Refusal};
+use crate::commands::connection::dynamodb::{DynamoDb, Refusal, Retries};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use stator_import::Entry;
@@ -87,7 +87,7 @@ async fn put_batch(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<
     let requests: Vec<Vec<u8>> =
         batch.iter().map(|put| [br#"{"PutRequest":{"Item":"#, &*put.item, b"}}"].concat()).collect();
     let mut body = [br#"{"RequestItems":{"#, table.as_bytes(), b":[", &requests.join(&b','), b"]}}"].concat();
-    let (mut backoff, mut left) = (Backoff::default(), batch.len());
+    let (mut retries, mut left) = (Retries::default(), batch.len());
     loop {
         let reply = match client.call("BatchWriteItem", body).await {
             Err(refusal) if is_item_error(&refusal) => return put_each(client, table, batch).await,
@@ -97,10 +97,10 @@ async fn put_batch(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<
         let lists = unprocessed.as_object().into_iter().flat_map(|tables| tables.values());
         match lists.filter_map(Value::as_array).map(Vec::len).sum() {
             0 => return Ok(Vec::new()),
-            fewer if fewer < left => (backoff, left) = (Backoff::default(), fewer),
+            fewer if fewer < left => (retries, left) = (Retries::default(), fewer),
             _ => {}
         }
-        if !backoff.wait().await {
+        if !retries.wait().await {
             // Retries are exhausted. Fall back to PutItem, which reports an error for each item.
             return put_each(client, table, batch).await;
         }

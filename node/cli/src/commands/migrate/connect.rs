@@ -7,8 +7,8 @@ use clap::Args;
 use stator_admin::KeyPair;
 use stator_catalog::Secret;
 use stator_cli_common::target::endpoint_from_env;
+use stator_http_client::{HttpClient, HttpOptions};
 use stator_migrate::{AwsConfig, Credentials, Endpoint, Error, HttpsClient, Side, Table};
-use stator_objects::PooledConnector;
 use stator_server::{error::ServerError, settings::variable, trust};
 use std::env;
 
@@ -37,7 +37,7 @@ pub struct EndpointArgs {
 pub struct Connections<'a> {
     arguments: &'a EndpointArgs,
     config: AwsConfig,
-    connector: PooledConnector,
+    http: HttpClient,
 }
 
 fn usage(error: Error) -> ServerError {
@@ -45,23 +45,28 @@ fn usage(error: Error) -> ServerError {
 }
 
 impl<'a> Connections<'a> {
-    pub fn new(arguments: &'a EndpointArgs) -> Result<Connections<'a>, ServerError> {
-        let connector = PooledConnector::new(trust::client_config()?);
+    pub async fn new(arguments: &'a EndpointArgs) -> Result<Connections<'a>, ServerError> {
+        let http = HttpClient::new(HttpOptions::pooled(Some(trust::client_config()?)));
+        let http = http.map_err(|error| ServerError::Usage(error.to_string()))?;
         let variables =
             env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let config = AwsConfig::load(variables.collect(), connector.clone()).map_err(failed)?;
-        Ok(Connections { arguments, config, connector })
+        let config = AwsConfig::load(variables.collect(), http.clone()).await.map_err(failed)?;
+        Ok(Connections { arguments, config, http })
     }
 
     /// Returns the source and the target, without contacting them.
-    pub fn tables(&self, source: &str, target: &str) -> Result<(Table<HttpsClient>, Table<HttpsClient>), ServerError> {
+    pub async fn tables(
+        &self,
+        source: &str,
+        target: &str,
+    ) -> Result<(Table<HttpsClient>, Table<HttpsClient>), ServerError> {
         let endpoint = Endpoint::new(Some(&self.arguments.target_endpoint), None, REGION).map_err(usage)?;
-        let target_client = HttpsClient::new(self.connector.clone(), endpoint, self.target_credentials()?);
-        let source_client = self.source_client().map_err(usage)?;
+        let target_client = HttpsClient::new(self.http.clone(), endpoint, self.target_credentials()?);
+        let source_client = self.source_client().await.map_err(usage)?;
         Ok((Table::new(source_client, Side::Source, source), Table::new(target_client, Side::Target, target)))
     }
 
-    fn source_client(&self) -> Result<HttpsClient, Error> {
+    async fn source_client(&self) -> Result<HttpsClient, Error> {
         let EndpointArgs { source_endpoint, source_streams_endpoint, source_region, source_profile, .. } =
             self.arguments;
         let setting = |key: &str| self.config.profile_setting(source_profile.as_deref(), key);
@@ -80,8 +85,8 @@ impl<'a> Connections<'a> {
         let from_env = || variable("AWS_ENDPOINT_URL_DYNAMODB_STREAMS").filter(|_| source_endpoint.is_none());
         let streams_url = source_streams_endpoint.clone().or_else(from_env);
         let endpoint = Endpoint::new(url.as_deref(), streams_url.as_deref(), &region)?;
-        let credentials = self.config.credentials(source_profile.as_deref(), &region)?;
-        Ok(HttpsClient::new(self.connector.clone(), endpoint, Some(credentials)))
+        let credentials = self.config.credentials(source_profile.as_deref(), &region).await?;
+        Ok(HttpsClient::new(self.http.clone(), endpoint, Some(credentials)))
     }
 
     /// Returns `None` if no key is configured for the target. `stator dev` needs none.

@@ -2,7 +2,10 @@
 
 use super::{Field, HasLayout, Layout};
 use crate::{Error, date_time, model::ToJson};
+use quick_xml::events::{BytesStart, BytesText, Event};
 use stator_item::json::Json;
+
+type Writer = quick_xml::Writer<Vec<u8>>;
 
 /// The parts of a successful response that surround the operation's output.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +36,7 @@ impl Envelope<'_> {
         self.around(|_| {})
     }
 
-    fn around(self, result: impl FnOnce(&mut String)) -> Vec<u8> {
+    fn around(self, result: impl FnOnce(&mut Writer)) -> Vec<u8> {
         document(&format!("{}Response", self.action), self.namespace, |out| {
             result(out);
             element("ResponseMetadata", out, |out| text("RequestId", self.request_id, out));
@@ -41,39 +44,47 @@ impl Envelope<'_> {
     }
 }
 
-pub(super) fn document(root: &str, namespace: &str, content: impl FnOnce(&mut String)) -> Vec<u8> {
-    let mut out = format!("<{root} xmlns=\"{namespace}\">");
-    content(&mut out);
-    out.extend(["</", root, ">\n"]);
-    out.into_bytes()
+pub(super) fn document(root: &str, namespace: &str, content: impl FnOnce(&mut Writer)) -> Vec<u8> {
+    let mut out = Writer::new(Vec::new());
+    enclose(BytesStart::new(root).with_attributes([("xmlns", namespace)]), &mut out, content);
+    write_event(Event::Text(BytesText::new("\n")), &mut out);
+    out.into_inner()
 }
 
-pub(super) fn element(name: &str, out: &mut String, content: impl FnOnce(&mut String)) {
-    out.extend(["<", name, ">"]);
+pub(super) fn element(name: &str, out: &mut Writer, content: impl FnOnce(&mut Writer)) {
+    enclose(BytesStart::new(name), out, content);
+}
+
+fn enclose(start: BytesStart<'_>, out: &mut Writer, content: impl FnOnce(&mut Writer)) {
+    write_event(Event::Start(start.borrow()), out);
     content(out);
-    out.extend(["</", name, ">"]);
+    write_event(Event::End(start.to_end()), out);
+}
+
+fn write_event(event: Event<'_>, out: &mut Writer) {
+    out.write_event(event).expect("writing to a Vec cannot fail");
 }
 
 /// Writes an element with text. Characters that XML 1.0 cannot represent become U+FFFD, because clients could not
-/// parse the response otherwise.
-pub(super) fn text(name: &str, text: &str, out: &mut String) {
-    element(name, out, |out| {
-        for character in text.chars() {
-            match character {
-                '&' => out.push_str("&amp;"),
-                '<' => out.push_str("&lt;"),
-                '>' => out.push_str("&gt;"),
-                // A parser would turn a literal carriage return into a line feed.
-                '\r' => out.push_str("&#xD;"),
-                '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'.. => out.push(character),
-                _ => out.push(char::REPLACEMENT_CHARACTER),
-            }
+/// parse the response otherwise. quick-xml's `escape` leaves those characters and carriage returns as they are.
+pub(super) fn text(name: &str, text: &str, out: &mut Writer) {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            // A parser would turn a literal carriage return into a line feed.
+            '\r' => escaped.push_str("&#xD;"),
+            '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'.. => escaped.push(character),
+            _ => escaped.push(char::REPLACEMENT_CHARACTER),
         }
-    });
+    }
+    element(name, out, |out| write_event(Event::Text(BytesText::from_escaped(escaped)), out));
 }
 
 /// Writes `json` as the element `name`, or as several such elements if it is a flattened list or map.
-fn value(name: &str, json: &Json<'_>, layout: &Layout, out: &mut String) {
+fn value(name: &str, json: &Json<'_>, layout: &Layout, out: &mut Writer) {
     match (layout, json) {
         (Layout::Structure(fields), Json::Object(members)) => element(name, out, |out| {
             for Field { member, name, layout } in *fields {
@@ -108,7 +119,7 @@ fn value(name: &str, json: &Json<'_>, layout: &Layout, out: &mut String) {
 }
 
 /// Calls `write` with the name of each element of a list or map, inside the element `name` unless it is flattened.
-fn repeated(name: &str, inner: Option<&str>, out: &mut String, write: impl FnOnce(&str, &mut String)) {
+fn repeated(name: &str, inner: Option<&str>, out: &mut Writer, write: impl FnOnce(&str, &mut Writer)) {
     match inner {
         Some(inner) => element(name, out, |out| write(inner, out)),
         None => write(name, out),

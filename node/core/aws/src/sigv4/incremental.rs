@@ -29,10 +29,6 @@ impl IncrementalSigner {
         IncrementalSigner { key, scope, started: None, checkpoints: Vec::new() }
     }
 
-    pub fn scope(&self) -> &str {
-        &self.scope
-    }
-
     /// Returns the signature of a request with the signing time `date`, such as `20150830T123600Z`.
     pub fn sign(&mut self, request: &CanonicalRequest, date: &str) -> Hexadecimal {
         let hash = Hexadecimal::of(self.hash(request));

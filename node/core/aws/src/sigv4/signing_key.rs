@@ -1,6 +1,6 @@
 //! SigV4 signing keys, and a bounded cache for them.
 
-use super::{ALGORITHM, TERMINATOR, canonical::Hexadecimal};
+use super::{ALGORITHM, canonical::Hexadecimal};
 use ring::hmac;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -28,11 +28,6 @@ impl SigningKey {
             key = keyed(hmac::sign(&key, part.as_bytes()).as_ref());
         }
         Some(SigningKey(key))
-    }
-
-    /// Derives the signing key of `secret` for a day (`YYYYMMDD`), region and service.
-    pub(super) fn of_day(secret: &str, day: &str, region: &str, service: &str) -> Option<SigningKey> {
-        SigningKey::derive(&format!("-/{day}/{region}/{service}/{TERMINATOR}"), secret)
     }
 
     /// Returns the signature of `string_to_sign` in lowercase hexadecimal.

@@ -1,4 +1,4 @@
-//! Tests SigV4 verification with AWS's published test vectors, requests signed by botocore and by Stator's signer, and
+//! Tests SigV4 verification with AWS's published test vectors, requests signed by botocore and by aws-sigv4, and
 //! invalid requests.
 
 mod cached;
@@ -6,6 +6,7 @@ mod cached;
 use super::*;
 use claims::Form;
 use proptest::prelude::*;
+use stator_signer::{Signer, SigningError};
 use std::cell::Cell;
 
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
@@ -66,6 +67,30 @@ impl TestRequest {
             body: self.body.as_bytes(),
         };
         verify(&request, "dynamodb", keyring, Now { ms: now_ms, skew_ms: SKEW_MS })
+    }
+
+    /// Signs a request to `target`, which is a path with an optional query.
+    fn signed(
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+        token: Option<&str>,
+        now_ms: u64,
+    ) -> Result<TestRequest, SigningError> {
+        let request =
+            headers.iter().fold(http::Request::post(target), |request, (name, value)| request.header(*name, *value));
+        let mut request = request.body(()).unwrap();
+        let signer = Signer::new("AKIDEXAMPLE", SECRET, "eu-central-1").with_session_token(token);
+        signer.sign(&mut request, body.as_bytes(), now_ms)?;
+        let headers = request.headers().iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().into()));
+        Ok(TestRequest {
+            method: "POST".into(),
+            path: request.uri().path().into(),
+            query: request.uri().query().unwrap_or_default().into(),
+            headers: headers.collect(),
+            body: body.into(),
+            token: token.map(Into::into),
+        })
     }
 
     fn verify(&self) -> Result<Caller, Error> {
@@ -230,29 +255,23 @@ fn signing_region_holds_any_name_up_to_the_limit() {
 }
 
 #[test]
-fn requests_signed_by_our_signer_are_accepted() {
-    let mut signer = Signer::new("AKIDEXAMPLE", SECRET, "eu-central-1").with_session_token("token");
-    for (days, body) in [(0, "{}"), (0, ""), (1, "{\"a\":1}")] {
-        let now_ms = NOW_MS + days * 86_400_000;
-        let mut request = TestRequest {
-            method: "POST".into(),
-            path: "/".into(),
-            body: body.into(),
-            token: Some("token".into()),
-            ..TestRequest::default()
-        };
-        request.set("Host", "127.0.0.1:8000");
-        request.set("X-Amz-Target", "DynamoDB_20120810.GetItem");
-        let headers: Vec<(&str, &[u8])> = request.headers.iter().map(|(n, v)| (n.as_str(), v.as_bytes())).collect();
-        let signed = signer.sign(
-            &SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() },
-            now_ms,
-        );
-        request.set("x-amz-date", &signed.date);
-        request.set("authorization", &signed.authorization);
-        request.set("x-amz-security-token", "token");
-        let keyring = OneKey { session_token: request.token.clone(), disabled: false };
-        assert!(request.verify_at(&keyring, now_ms).is_ok());
+fn requests_signed_by_aws_sigv4_are_accepted() {
+    let headers = [("Host", "127.0.0.1:8000"), ("X-Amz-Target", "DynamoDB_20120810.GetItem")];
+    let keyring = OneKey { session_token: Some("token".into()), disabled: false };
+    for target in ["/", "/tags/arn%3Aaws%3Alambda%2Ff", "/a..b/?b=%2B%20&a", "/bucket?notification"] {
+        for (days, body) in [(0, "{}"), (0, ""), (1, "{\"a\":1}")] {
+            let now_ms = NOW_MS + days * 86_400_000;
+            let request = TestRequest::signed(target, &headers, body, Some("token"), now_ms).unwrap();
+            assert!(request.verify_at(&keyring, now_ms).is_ok(), "{target}");
+        }
+    }
+}
+
+#[test]
+fn signing_refuses_a_raw_plus_a_dot_segment_and_a_token_that_is_not_ascii() {
+    for (target, token, reason) in [("/?a=b+c", None, "%2B"), ("/a/..", None, "path"), ("/", Some("é"), "invalid")] {
+        let error = TestRequest::signed(target, &[("host", "h")], "", token, NOW_MS).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
     }
 }
 

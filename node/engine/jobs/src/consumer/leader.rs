@@ -6,14 +6,14 @@ use stator_changelog::SequenceNumber;
 use stator_cluster::Node;
 use stator_commands::{Ask, Refusal, resize::Drain};
 use stator_consensus::Leadership;
+use stator_environment::Backoff;
 use stator_item::{RegionId, TableId};
 use stator_replica::{Backlog, ChangeFeedStatus, Replica};
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Initial interval at which a successor asks whether its predecessors are drained. It doubles up to the maximum.
-const DRAIN_POLL_MIN: Duration = Duration::from_millis(10);
-const DRAIN_POLL_MAX: Duration = Duration::from_secs(1);
+/// The intervals at which a successor asks whether its predecessors are drained.
+const DRAIN_POLL: Backoff = Backoff::from_millis(10, 1_000);
 
 /// A handle to the local leader replica of a partition, valid for one Raft term. A change log consumer gets a new one
 /// each time it starts delivering.
@@ -118,12 +118,12 @@ impl PartitionLeader {
     /// Waits until [the predecessors are drained](Self::are_predecessors_drained). Fails if the leadership ends or a
     /// predecessor does not respond.
     pub async fn wait_for_predecessors(&self, node: &Node, consumer: Drain) -> Result<(), Refusal> {
-        let mut wait = DRAIN_POLL_MIN;
+        let mut wait = DRAIN_POLL.min;
         while !self.are_predecessors_drained(node, consumer).await? {
             if node.environment().timeout(wait, self.leadership_lost()).await.is_some() {
                 return Err(Refusal::NotLeader { leader: None });
             }
-            wait = (2 * wait).min(DRAIN_POLL_MAX);
+            wait = DRAIN_POLL.after(wait);
         }
         Ok(())
     }

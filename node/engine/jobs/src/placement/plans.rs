@@ -8,7 +8,7 @@ use stator_cluster::{
     Node,
     progress::{WorkId, WorkKind},
 };
-use stator_environment::InFlight;
+use stator_environment::{Backoff, InFlight};
 use stator_item::{PartitionId, ReplicaId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,9 +17,8 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum time between two reversals of a membership change that can be neither completed nor rolled back, and so
 /// alternates between the two. Each reversal is a catalog change that all nodes must fetch.
 const REVERSE_INTERVAL: Duration = Duration::from_secs(5);
-/// Initial time between the starts of two attempts of a membership change. It doubles up to [`RETRY_DELAY_MAX`].
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(125);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
+/// The times between the starts of two attempts of a membership change.
+const BACKOFF: Backoff = Backoff::from_millis(125, 4_000);
 
 pub(super) struct Plans {
     node: Arc<Node>,
@@ -115,7 +114,7 @@ impl Plans {
             plans.record(Change::MembersChanged { partition, epoch: epoch + 1, members }).await
         };
         let last = self.last_attempt(partition, epoch);
-        let retry_delay = last.map_or(RETRY_DELAY_MIN, |last| (2 * last.retry_delay).min(RETRY_DELAY_MAX));
+        let retry_delay = last.map_or(BACKOFF.min, |last| BACKOFF.after(last.retry_delay));
         if self.spawn(partition, work)
             && let Some(watched) = self.watched.lock().get_mut(&partition)
         {

@@ -2,15 +2,10 @@
 
 use bytes::Bytes;
 use http::{Method, Request, Uri, header::RETRY_AFTER};
-use http_body_util::{BodyExt, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use serde_json::Value;
 use stator_environment::Environment;
+use stator_http_client::{Body, HttpError, HttpOptions, read_body};
 use std::{
     pin::Pin,
     sync::{
@@ -24,21 +19,29 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone)]
 pub(crate) struct AcmeClient {
-    client: Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>,
+    client: stator_http_client::HttpClient,
     environment: Environment,
     /// Receives the latest time that a `Retry-After` header has named, which instant-acme's errors omit.
     retry_at_ms: Arc<AtomicU64>,
 }
 
 impl AcmeClient {
-    pub fn new(tls: rustls::ClientConfig, environment: Environment, retry_at_ms: Arc<AtomicU64>) -> AcmeClient {
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
-        AcmeClient { client: Client::builder(TokioExecutor::new()).build(connector), environment, retry_at_ms }
+    pub fn new(
+        tls: rustls::ClientConfig,
+        environment: Environment,
+        retry_at_ms: Arc<AtomicU64>,
+    ) -> Result<AcmeClient, Error> {
+        let options = HttpOptions { is_https_only: true, ..HttpOptions::pooled(Some(tls)) };
+        Ok(AcmeClient {
+            client: stator_http_client::HttpClient::new(options).map_err(failed)?,
+            environment,
+            retry_at_ms,
+        })
     }
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Error> {
         let is_directory = request.method() == Method::GET;
-        let response = self.client.request(request).await.map_err(|error| Error::Other(Box::new(error)))?;
+        let response = self.client.send(request.map(Body::wrap)).await.map_err(failed)?;
         let (mut parts, body) = response.into_parts();
         let now_ms = self.environment.clock.wall_ms();
         // instant-acme 0.8 can panic on a malformed response, so responses are checked first.
@@ -47,7 +50,7 @@ impl AcmeClient {
             parts.headers.insert(RETRY_AFTER, seconds.into());
             self.retry_at_ms.fetch_max(now_ms + u64::from(seconds) * 1_000, Ordering::Relaxed);
         }
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(Error::Other)?.to_bytes();
+        let body = read_body(body, RESPONSE_BYTES_MAX).await.map_err(failed)?;
         if is_directory && nonce_url(&body).is_none() {
             let text = format!("the response of --acme-directory has status {} and is no directory", parts.status);
             return Err(Error::Other(text.into()));
@@ -63,6 +66,10 @@ impl HttpClient for AcmeClient {
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
         Box::pin(self.clone().send(request))
     }
+}
+
+fn failed(error: HttpError) -> Error {
+    Error::Other(Box::new(error))
 }
 
 fn nonce_url(directory: &[u8]) -> Option<Uri> {

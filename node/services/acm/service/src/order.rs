@@ -112,7 +112,7 @@ impl Attempt<'_> {
         let (environment, load_tls) = (self.node.environment(), settings.load_tls.clone());
         let tls = environment.blocking(move || load_tls()).await;
         let tls = tls.unwrap_or_else(|| Err("the node is stopping".to_owned())).map_err(Failure::Transient)?;
-        let client = Box::new(AcmeClient::new(tls, environment.clone(), self.retry_at_ms.clone()));
+        let client = Box::new(AcmeClient::new(tls, environment.clone(), self.retry_at_ms.clone())?);
         let der = PrivatePkcs8KeyDer::from(secret.0);
         let key = (Key::from_pkcs8_der(der.clone_key())?, PrivateKeyDer::Pkcs8(der));
         let (account, _) = Account::builder_with_http(client).create_from_key(key, settings.directory.clone()).await?;

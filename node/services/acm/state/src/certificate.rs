@@ -1,13 +1,13 @@
 //! One certificate, and the schedule of its orders. Times are in milliseconds since 1970.
 
 use serde::{Deserialize, Serialize};
+use stator_backoff::Backoff;
 use stator_catalog::Secret;
 use std::collections::BTreeMap;
 
 const HOUR_MS: u64 = 3_600_000;
-/// The delay after the first failure. It doubles, which keeps within Let's Encrypt's five failed validations an hour.
-const BACKOFF_MS_MIN: u64 = 120_000;
-const BACKOFF_MS_MAX: u64 = 6 * HOUR_MS;
+/// The delays after failures, which keep within Let's Encrypt's five failed validations an hour.
+const BACKOFF: Backoff = Backoff::from_millis(120_000, 6 * HOUR_MS);
 /// The longest `Retry-After` that is obeyed, which is the longest period of Let's Encrypt's rate limits.
 const RETRY_AFTER_MS_MAX: u64 = 7 * 24 * HOUR_MS;
 /// The time after which AWS stops validating a certificate that was never issued.
@@ -132,7 +132,7 @@ impl Certificate {
     /// Plans the next attempt, no earlier than the certificate authority's `retry_at_ms`.
     pub fn record_failure(&mut self, error: &str, now_ms: u64, retry_at_ms: u64) {
         let Some(acme) = &mut self.acme else { return };
-        let backoff_ms = BACKOFF_MS_MIN.saturating_mul(2u64.saturating_pow(acme.failures)).min(BACKOFF_MS_MAX);
+        let backoff_ms = BACKOFF.delay(acme.failures).as_millis() as u64;
         let continues = self.issued.is_some() || now_ms.saturating_sub(self.created_ms) < VALIDATION_TIMEOUT_MS;
         acme.due_ms = continues.then_some(retry_at_ms.clamp(now_ms + backoff_ms, now_ms + RETRY_AFTER_MS_MAX));
         acme.failures = acme.failures.saturating_add(1);

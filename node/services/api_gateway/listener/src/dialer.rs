@@ -71,7 +71,7 @@ impl Dialer {
     }
 
     /// Connects to the first of `addresses` that accepts.
-    pub async fn connect(addresses: &[SocketAddr]) -> Result<TcpStream, String> {
+    pub(crate) async fn connect(addresses: &[SocketAddr]) -> Result<TcpStream, String> {
         let mut reason = "the host has no address".to_owned();
         for address in addresses {
             reason = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
@@ -84,14 +84,19 @@ impl Dialer {
     }
 
     /// Starts TLS, and verifies that the server's certificate is valid for `host`.
-    pub async fn handshake(&self, host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+    pub(crate) async fn handshake(&self, host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+        let stream = self.tls().await?.connect(name, stream).await;
+        stream.map_err(|error| format!("the TLS handshake with {host} failed: {error}"))
+    }
+
+    /// Returns the TLS settings. The first call reads the trusted certificates.
+    pub async fn tls(&self) -> Result<&TlsConnector, String> {
         let load_tls = self.load_tls.clone();
         let load = || async move {
             let config = tokio::task::spawn_blocking(move || load_tls()).await.map_err(|error| error.to_string())?;
             config.map(|config| TlsConnector::from(Arc::new(config)))
         };
-        let stream = self.tls.get_or_try_init(load).await?.connect(name, stream).await;
-        stream.map_err(|error| format!("the TLS handshake with {host} failed: {error}"))
+        self.tls.get_or_try_init(load).await
     }
 }

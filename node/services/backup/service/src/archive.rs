@@ -20,16 +20,15 @@ use stator_commands::{
     Ask,
     archive::{ArchiveBarrier, ChainCursor, DescribeArchive},
 };
-use stator_environment::{Buckets, Environment, ObjectError, Objects};
+use stator_environment::{Backoff, Buckets, Environment, ObjectError, Objects};
 use stator_item::TableId;
 use stator_mutants::{Mutant, first_only};
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for one command to all partitions of a table, or for one catalog change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Initial interval for polling the partitions' progress. It grows up to [`POLL_INTERVAL_MAX`].
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The intervals for polling the partitions' progress.
+const POLL_BACKOFF: Backoff = Backoff::from_millis(10, 1_000);
 /// How long to poll before returning [`ArchiveError::NotYet`], after which the caller must retry.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -159,13 +158,13 @@ impl Archive {
         message: &'static str,
         poll: impl Fn() -> F,
     ) -> Result<T, ArchiveError> {
-        let (mut wait, until) = (POLL_INTERVAL_MIN, self.environment.clock.elapsed() + POLL_TIMEOUT);
+        let (mut wait, until) = (POLL_BACKOFF.min, self.environment.clock.elapsed() + POLL_TIMEOUT);
         while self.environment.clock.elapsed() < until {
             if let Some(found) = poll().await? {
                 return Ok(found);
             }
             self.environment.sleep(wait).await;
-            wait = (wait * 3 / 2).min(POLL_INTERVAL_MAX);
+            wait = POLL_BACKOFF.after(wait);
         }
         Err(ArchiveError::NotYet(message))
     }

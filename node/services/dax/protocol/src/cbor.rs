@@ -1,8 +1,14 @@
 //! The subset of CBOR (RFC 8949) that the DAX protocol uses. Each data item is a head (type and length or value),
-//! followed by its content.
+//! followed by its content. minicbor encodes and decodes the heads, and this module refuses the types that DAX lacks.
 
 use bytes::Bytes;
+use minicbor::{
+    Decoder, Encoder,
+    data::{Tag, Type},
+    decode, encode,
+};
 use stator_item::size::ITEM_BYTES_MAX;
+use std::convert::Infallible;
 
 /// Maximum size in bytes of an encoded key, item or expression. It exceeds the item size limit because clients may use
 /// long encodings for numbers.
@@ -73,91 +79,85 @@ pub enum Head {
 /// Decodes the CBOR head at the start of `bytes` and returns it with its length in bytes. Returns `None` if the head is
 /// incomplete.
 pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, WireError> {
-    let Some((first, rest)) = bytes.split_first() else { return Ok(None) };
-    let (major, short) = (first >> 5, first & 0x1f);
-    let length = match short {
-        0..=23 | 31 => 0,
-        24..=27 => 1_usize << (short - 24),
-        _ => return Err(WireError::Unexpected("a CBOR head uses a reserved length code")),
+    let mut decoder = Decoder::new(bytes);
+    let decoded = match decoder.datatype() {
+        Ok(Type::U8 | Type::U16 | Type::U32 | Type::U64) => decoder.u64().map(Head::Unsigned),
+        Ok(Type::I8 | Type::I16 | Type::I32 | Type::I64 | Type::Int) => {
+            decoder.int().map(|value| Head::Negative((-1 - i128::from(value)) as u64))
+        }
+        Ok(Type::Bytes) => string_length(&mut decoder).map(Head::Bytes),
+        Ok(Type::String) => string_length(&mut decoder).map(Head::Text),
+        Ok(Type::Array | Type::ArrayIndef) => decoder.array().map(Head::Array),
+        Ok(Type::Map | Type::MapIndef) => decoder.map().map(Head::Map),
+        Ok(Type::Tag) => decoder.tag().map(|tag| Head::Tag(tag.as_u64())),
+        Ok(Type::F64) => decoder.f64().map(|number| Head::Float(number.to_bits())),
+        Ok(Type::Bool) => decoder.bool().map(|flag| if flag { Head::True } else { Head::False }),
+        Ok(Type::Null) => decoder.null().map(|()| Head::Null),
+        Ok(Type::Break) => return Ok(Some((Head::Break, 1))),
+        Ok(Type::BytesIndef | Type::StringIndef) => {
+            return Err(WireError::Unexpected("indefinite-length strings are not supported"));
+        }
+        Ok(_) => return Err(WireError::Unexpected("unsupported CBOR float size, simple value or length code")),
+        Err(error) => Err(error),
     };
-    let Some(long) = rest.get(..length) else { return Ok(None) };
-    let value =
-        if length == 0 { short.into() } else { long.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)) };
-    let is_open = short == 31;
-    let head = match major {
-        4 if is_open => Head::Array(None),
-        5 if is_open => Head::Map(None),
-        7 if is_open => Head::Break,
-        _ if is_open => return Err(WireError::Unexpected("indefinite-length strings are not supported")),
-        0 => Head::Unsigned(value),
-        1 => Head::Negative(value),
-        2 => Head::Bytes(value),
-        3 => Head::Text(value),
-        4 => Head::Array(Some(value)),
-        5 => Head::Map(Some(value)),
-        6 => Head::Tag(value),
-        _ => match first {
-            0xf4 => Head::False,
-            0xf5 => Head::True,
-            0xf6 => Head::Null,
-            0xfb => Head::Float(value),
-            _ => return Err(WireError::Unexpected("unsupported CBOR float size or simple value")),
-        },
-    };
-    Ok(Some((head, 1 + length)))
+    match decoded {
+        Ok(head) => Ok(Some((head, decoder.position()))),
+        Err(error) if error.is_end_of_input() => Ok(None),
+        Err(_) => Err(WireError::Unexpected("a CBOR head is malformed")),
+    }
 }
 
-/// Writes a CBOR head in its shortest encoding.
+/// Decodes the head of the string at the start of the decoder's input. minicbor returns only whole strings, but an
+/// oversized one must be refused before it arrives. Without its major type, the head is an unsigned integer.
+fn string_length(decoder: &mut Decoder<'_>) -> Result<u64, decode::Error> {
+    const MAJOR_TYPE: u8 = 0xe0;
+    let mut head = [0; 9];
+    let available = decoder.input().len().min(head.len());
+    head[..available].copy_from_slice(&decoder.input()[..available]);
+    head[0] &= !MAJOR_TYPE;
+    let mut integer = Decoder::new(&head[..available]);
+    integer.u64().inspect(|_| decoder.set_position(integer.position()))
+}
+
+fn written<T>(result: Result<T, encode::Error<Infallible>>) {
+    result.expect("writing to a Vec cannot fail");
+}
+
+/// Writes a CBOR head in its shortest encoding. A float is always 64 bits wide.
 pub fn write_head(head: Head, out: &mut Vec<u8>) {
-    let (major, value) = match head {
-        Head::Unsigned(value) => (0, value),
-        Head::Negative(value) => (1, value),
-        Head::Bytes(length) => (2, length),
-        Head::Text(length) => (3, length),
-        Head::Array(Some(length)) => (4, length),
-        Head::Map(Some(length)) => (5, length),
-        Head::Tag(tag) => (6, tag),
-        Head::Array(None) => return out.push(0x9f),
-        Head::Map(None) => return out.push(0xbf),
-        Head::False => return out.push(0xf4),
-        Head::True => return out.push(0xf5),
-        Head::Null => return out.push(0xf6),
-        Head::Break => return out.push(0xff),
-        Head::Float(bits) => {
-            out.push(0xfb);
-            return out.extend(bits.to_be_bytes());
-        }
-    };
-    let major = major << 5;
-    let bytes = value.to_be_bytes();
-    match value {
-        0..24 => out.push(major | bytes[7]),
-        24..0x100 => out.extend([major | 24, bytes[7]]),
-        0x100..0x1_0000 => {
-            out.push(major | 25);
-            out.extend(&bytes[6..]);
-        }
-        0x1_0000..0x1_0000_0000 => {
-            out.push(major | 26);
-            out.extend(&bytes[4..]);
-        }
-        _ => {
-            out.push(major | 27);
-            out.extend(bytes);
-        }
-    }
+    let mut encoder = Encoder::new(out);
+    written(match head {
+        Head::Unsigned(value) => encoder.u64(value),
+        Head::Negative(value) => encoder.i128(-1 - i128::from(value)),
+        Head::Bytes(length) => encoder.bytes_len(length),
+        Head::Text(length) => encoder.str_len(length),
+        Head::Array(Some(length)) => encoder.array(length),
+        Head::Array(None) => encoder.begin_array(),
+        Head::Map(Some(length)) => encoder.map(length),
+        Head::Map(None) => encoder.begin_map(),
+        Head::Tag(tag) => encoder.tag(Tag::new(tag)),
+        Head::Float(bits) => encoder.f64(f64::from_bits(bits)),
+        Head::False => encoder.bool(false),
+        Head::True => encoder.bool(true),
+        Head::Null => encoder.null(),
+        Head::Break => encoder.end(),
+    });
+}
+
+/// Writes an integer of at most 38 digits, as a bignum if it does not fit in a head.
+pub(crate) fn write_integer(is_negative: bool, magnitude: u128, out: &mut Vec<u8>) {
+    let value = magnitude.cast_signed();
+    written(Encoder::new(out).i128(if is_negative { -value } else { value }));
 }
 
 /// Writes a CBOR byte string.
 pub fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    write_head(Head::Bytes(bytes.len() as u64), out);
-    out.extend(bytes);
+    written(Encoder::new(out).bytes(bytes));
 }
 
 /// Writes a CBOR text string.
 pub fn write_text(text: &str, out: &mut Vec<u8>) {
-    write_head(Head::Text(text.len() as u64), out);
-    out.extend(text.as_bytes());
+    written(Encoder::new(out).str(text));
 }
 
 /// Writes a 64-bit CBOR float.
@@ -204,7 +204,8 @@ impl<'b> Reader<'b> {
         Ok(taken)
     }
 
-    /// Skips the next CBOR item. Fails if the item contains an array or map of indefinite length.
+    /// Skips the next CBOR item. Fails if the item contains a break or an indefinite length, both of which minicbor's
+    /// `skip` accepts.
     pub fn skip(&mut self) -> Result<(), WireError> {
         let mut items = 1_u64;
         while items > 0 {
@@ -298,6 +299,28 @@ impl<'b> Reader<'b> {
             Ok(())
         } else {
             Err(WireError::Unexpected("an array has the wrong number of elements"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn head_of_each_width_round_trips_and_is_incomplete_when_truncated() {
+        let widths = [(23, 1), (24, 2), (0xff, 2), (0x100, 3), (0x1_0000, 5), (1 << 32, 9), (u64::MAX, 9)];
+        let (array, map) = (|length| Head::Array(Some(length)), |length| Head::Map(Some(length)));
+        let types: [fn(u64) -> Head; 7] =
+            [Head::Unsigned, Head::Negative, Head::Bytes, Head::Text, array, map, Head::Tag];
+        let sized = widths.into_iter().flat_map(|(value, length)| types.map(|new| (new(value), length)));
+        let short = [Head::Array(None), Head::Map(None), Head::False, Head::True, Head::Null, Head::Break];
+        for (expected, length) in sized.chain(short.map(|head| (head, 1))).chain([(Head::Float(1.5_f64.to_bits()), 9)])
+        {
+            let mut out = Vec::new();
+            write_head(expected, &mut out);
+            assert_eq!((head(&out), out.len()), (Ok(Some((expected, length))), length));
+            assert!((0..length).all(|end| head(&out[..end]) == Ok(None)), "{expected:?}");
         }
     }
 }

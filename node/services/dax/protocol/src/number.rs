@@ -1,7 +1,7 @@
 //! Encodes and decodes numbers. Clients send a number in whichever form their user wrote it. Replies use one canonical
 //! form that all clients display correctly.
 
-use crate::cbor::{Head, Reader, WireError, write_bytes, write_head};
+use crate::cbor::{Head, Reader, WireError, write_head, write_integer};
 use stator_item::{Number, NumberError, ValueError};
 
 /// The CBOR tag of a positive bignum. `BIG_NEGATIVE` is the tag of a negative one.
@@ -108,17 +108,4 @@ fn write_decimal(is_negative: bool, mantissa: u128, exponent: i32, out: &mut Vec
     write_head(Head::Array(Some(2)), out);
     write_integer(exponent < 0, exponent.unsigned_abs().into(), out);
     write_integer(is_negative, mantissa, out);
-}
-
-fn write_integer(is_negative: bool, value: u128, out: &mut Vec<u8>) {
-    let argument = if is_negative { value.saturating_sub(1) } else { value };
-    match (u64::try_from(argument), is_negative) {
-        (Ok(argument), false) => write_head(Head::Unsigned(argument), out),
-        (Ok(argument), true) => write_head(Head::Negative(argument), out),
-        (Err(_), _) => {
-            write_head(Head::Tag(if is_negative { BIG_NEGATIVE } else { BIG }), out);
-            let bytes = argument.to_be_bytes();
-            write_bytes(&bytes[argument.leading_zeros() as usize / 8..], out);
-        }
-    }
 }

@@ -5,6 +5,10 @@
 //! only blob is named `Data` and the name of every timestamp ends with `Timestamp`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use minicbor::{
+    Decoder, Encoder,
+    data::{IanaTag, Type},
+};
 use stator_aws::{Error, model::Json, render};
 use std::borrow::Cow;
 
@@ -12,22 +16,6 @@ use std::borrow::Cow;
 pub const EXPANSION_MAX: usize = 6;
 /// The deepest nesting that is accepted. Valid requests have three levels.
 const DEPTH_MAX: usize = 32;
-
-const UNSIGNED: u8 = 0;
-const NEGATIVE: u8 = 1;
-const BYTES: u8 = 2;
-const TEXT: u8 = 3;
-const ARRAY: u8 = 4;
-const MAP: u8 = 5;
-const TAG: u8 = 6;
-
-const FALSE: u8 = 0xf4;
-const TRUE: u8 = 0xf5;
-const NULL: u8 = 0xf6;
-const FLOAT: u8 = 0xfa;
-const DOUBLE: u8 = 0xfb;
-const BREAK: u8 = 0xff;
-const EPOCH_TIME_TAG: u64 = 1;
 
 fn is_timestamp(member: &str) -> bool {
     member.ends_with("Timestamp")
@@ -38,99 +26,74 @@ fn is_timestamp(member: &str) -> bool {
 /// # Errors
 /// `SerializationException` unless the body is one well-formed data item that JSON can represent.
 pub fn to_json(body: &[u8]) -> Result<Vec<u8>, Error> {
-    let (mut reader, mut out) = (Reader(body), Vec::with_capacity(body.len() + body.len() / 2));
+    let (mut reader, mut out) = (Reader(Decoder::new(body)), Vec::with_capacity(body.len() + body.len() / 2));
     match reader.item(false, DEPTH_MAX, &mut out) {
-        Some(()) if reader.0.is_empty() => Ok(out),
+        Some(()) if reader.0.position() == body.len() => Ok(out),
         _ => Err(Error::serialization("The request body is not valid CBOR.")),
     }
 }
 
-/// The start of a data item.
-#[derive(Clone, Copy)]
-struct Head {
-    first: u8,
-    /// A value or a length. `None` is an indefinite length.
-    argument: Option<u64>,
-}
-
-/// The unread bytes. Each method returns `None` if they are malformed.
-struct Reader<'b>(&'b [u8]);
+/// Each method returns `None` if the input is malformed.
+struct Reader<'b>(Decoder<'b>);
 
 impl<'b> Reader<'b> {
-    fn take(&mut self, length: u64) -> Option<&'b [u8]> {
-        self.0.split_off(..usize::try_from(length).ok()?)
-    }
-
-    fn head(&mut self) -> Option<Head> {
-        let first = *self.0.split_off_first()?;
-        let argument = match first & 0x1f {
-            short @ 0..24 => Some(u64::from(short)),
-            size @ 24..28 => Some(self.take(1 << (size - 24))?.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))),
-            31 => None,
-            _ => return None,
-        };
-        Some(Head { first, argument })
-    }
-
     /// Returns whether another element follows, and counts it in `left` or consumes the final break.
-    fn has_next(&mut self, left: &mut Option<u64>) -> bool {
+    fn has_next(&mut self, left: &mut Option<u64>) -> Option<bool> {
         match left {
-            Some(left) => left.checked_sub(1).map(|fewer| *left = fewer).is_some(),
-            None => self.0.strip_prefix(&[BREAK]).map(|rest| self.0 = rest).is_none(),
+            Some(left) => Some(left.checked_sub(1).map(|fewer| *left = fewer).is_some()),
+            None if self.0.datatype().ok()? == Type::Break => self.0.skip().ok().map(|()| false),
+            None => Some(true),
         }
     }
 
-    /// Reads the content of a string. Java's encoder sends long texts, such as policies, in chunks.
-    fn string(&mut self, head: Head) -> Option<Cow<'b, [u8]>> {
-        if let Some(length) = head.argument {
-            return self.take(length).map(Cow::Borrowed);
-        }
-        let mut joined = Vec::new();
-        while self.has_next(&mut None) {
-            let chunk = self.head().filter(|chunk| chunk.first >> 5 == head.first >> 5)?;
-            joined.extend_from_slice(self.take(chunk.argument?)?);
-        }
-        Some(Cow::Owned(joined))
+    /// Java's encoder sends long texts, such as policies, in chunks.
+    fn text(&mut self) -> Option<Cow<'b, str>> {
+        self.0.str_iter().ok()?.try_fold(Cow::Borrowed(""), |joined, chunk| Some(joined + chunk.ok()?))
     }
 
     fn item(&mut self, is_time: bool, depth_left: usize, out: &mut Vec<u8>) -> Option<()> {
-        let (head, depth_left) = (self.head()?, depth_left.checked_sub(1)?);
-        let mut left = head.argument;
-        let float = |number: f64, out: &mut Vec<u8>| {
-            number.is_finite().then(|| render::number(if is_time { number / 1_000.0 } else { number }, out))
-        };
-        match (head.first >> 5, head.first) {
-            (UNSIGNED, _) if is_time => render::seconds(head.argument?, out),
-            (UNSIGNED, _) => render::integer(head.argument?, out),
-            (NEGATIVE, _) => {
-                out.push(b'-');
+        let depth_left = depth_left.checked_sub(1)?;
+        match self.0.datatype().ok()? {
+            Type::U8 | Type::U16 | Type::U32 | Type::U64 | Type::I8 | Type::I16 | Type::I32 | Type::I64 | Type::Int => {
+                let number = i128::from(self.0.int().ok()?);
+                out.extend((number < 0).then_some(b'-'));
                 let write = if is_time { render::seconds } else { render::integer };
-                write(head.argument?.checked_add(1)?, out);
+                write(number.unsigned_abs().try_into().ok()?, out);
             }
-            (BYTES, _) => write_base64(&self.string(head)?, out)?,
-            (TEXT, _) => render::string(str::from_utf8(&self.string(head)?).ok()?, out),
-            (ARRAY, _) => {
-                let mut list = render::List::begin(out);
-                while self.has_next(&mut left) {
+            Type::F32 | Type::F64 => {
+                let number = self.0.f64().ok().filter(|number| number.is_finite())?;
+                render::number(if is_time { number / 1_000.0 } else { number }, out);
+            }
+            Type::Bytes => write_base64(self.0.bytes().ok()?, out)?,
+            Type::BytesIndef => {
+                let mut joined = Vec::new();
+                for chunk in self.0.bytes_iter().ok()? {
+                    joined.extend_from_slice(chunk.ok()?);
+                }
+                write_base64(&joined, out)?;
+            }
+            Type::String | Type::StringIndef => render::string(&self.text()?, out),
+            Type::Array | Type::ArrayIndef => {
+                let (mut left, mut list) = (self.0.array().ok()?, render::List::begin(out));
+                while self.has_next(&mut left)? {
                     self.item(false, depth_left, list.element())?;
                 }
                 list.end();
             }
-            (MAP, _) => {
-                let mut object = render::Object::begin(out);
-                while self.has_next(&mut left) {
-                    let key = self.head().filter(|key| key.first >> 5 == TEXT)?;
-                    let key = self.string(key)?;
-                    let key = str::from_utf8(&key).ok()?;
-                    self.item(is_timestamp(key), depth_left, object.member(key))?;
+            Type::Map | Type::MapIndef => {
+                let (mut left, mut object) = (self.0.map().ok()?, render::Object::begin(out));
+                while self.has_next(&mut left)? {
+                    let key = self.text()?;
+                    self.item(is_timestamp(&key), depth_left, object.member(&key))?;
                 }
                 object.end();
             }
-            (TAG, _) if head.argument == Some(EPOCH_TIME_TAG) => self.item(is_time, depth_left, out)?,
-            (_, FALSE | TRUE) => render::flag(head.first == TRUE, out),
-            (_, NULL) => out.extend_from_slice(b"null"),
-            (_, FLOAT) => float(f32::from_bits(head.argument? as u32).into(), out)?,
-            (_, DOUBLE) => float(f64::from_bits(head.argument?), out)?,
+            Type::Tag if self.0.tag().ok()? == IanaTag::Timestamp => self.item(is_time, depth_left, out)?,
+            Type::Bool => render::flag(self.0.bool().ok()?, out),
+            Type::Null => {
+                self.0.null().ok()?;
+                out.extend_from_slice(b"null");
+            }
             _ => return None,
         }
         Some(())
@@ -150,51 +113,30 @@ fn write_base64(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
 /// integers or timestamps, like all of Kinesis's.
 pub fn from_json(json: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(json.len());
-    write_item("", &Json::parse(json)?, &mut out)?;
+    write_item("", &Json::parse(json)?, &mut Encoder::new(&mut out))?;
     Some(out)
 }
 
-fn write_item(member: &str, json: &Json<'_>, out: &mut Vec<u8>) -> Option<()> {
-    match json {
-        Json::Null => out.push(NULL),
-        Json::Bool(flag) => out.push(if *flag { TRUE } else { FALSE }),
+fn write_item(member: &str, json: &Json<'_>, out: &mut Encoder<&mut Vec<u8>>) -> Option<()> {
+    let written = match json {
+        Json::Null => out.null(),
+        Json::Bool(flag) => out.bool(*flag),
         Json::Number(seconds) if is_timestamp(member) => {
-            write_head(TAG, EPOCH_TIME_TAG, out);
-            write_head(UNSIGNED, (seconds.as_f64()? * 1_000.0).round() as u64, out);
+            out.tag(IanaTag::Timestamp).ok()?.u64((seconds.as_f64()? * 1_000.0).round() as u64)
         }
-        Json::Number(number) => write_head(UNSIGNED, number.as_u64()?, out),
-        Json::String(text) if member == "Data" => write_string(BYTES, &STANDARD.decode(&**text).ok()?, out),
-        Json::String(text) => write_string(TEXT, text.as_bytes(), out),
+        Json::Number(number) => out.u64(number.as_u64()?),
+        Json::String(text) if member == "Data" => out.bytes(&STANDARD.decode(&**text).ok()?),
+        Json::String(text) => out.str(text),
         Json::Array(elements) => {
-            write_head(ARRAY, elements.len() as u64, out);
-            elements.iter().try_for_each(|element| write_item("", element, out))?;
+            out.array(elements.len() as u64).ok()?;
+            return elements.iter().try_for_each(|element| write_item("", element, out));
         }
         Json::Object(members) => {
-            write_head(MAP, members.len() as u64, out);
-            for (name, value) in members.iter() {
-                write_string(TEXT, name.as_bytes(), out);
-                write_item(name, value, out)?;
-            }
+            out.map(members.len() as u64).ok()?;
+            return members.iter().try_for_each(|(name, value)| write_item(name, value, out.str(name).ok()?));
         }
-    }
-    Some(())
-}
-
-fn write_string(major: u8, content: &[u8], out: &mut Vec<u8>) {
-    write_head(major, content.len() as u64, out);
-    out.extend_from_slice(content);
-}
-
-fn write_head(major: u8, argument: u64, out: &mut Vec<u8>) {
-    let (code, length) = match argument {
-        0..24 => (argument as u8, 0),
-        24..0x100 => (24, 1),
-        0x100..0x1_0000 => (25, 2),
-        0x1_0000..0x1_0000_0000 => (26, 4),
-        _ => (27, 8),
     };
-    out.push(major << 5 | code);
-    out.extend(argument.to_be_bytes().into_iter().skip(8 - length));
+    written.ok().map(drop)
 }
 
 #[cfg(test)]
@@ -214,6 +156,13 @@ mod tests {
         let seconds = 0x0153_e2d9_3670_u64 as f64 / 1_000.0;
         let expected = json!({"Data": "AP8=", "Timestamp": seconds, "Policy": "abc", "L": [1, -1, true, null, 1.5]});
         assert_eq!(parsed(cbor), Some(expected));
+    }
+
+    #[test]
+    fn to_json_joins_chunked_names_texts_and_blobs_and_rejects_each_truncation() {
+        let cbor = b"\xbf\x7f\x62Da\x62ta\xff\x5f\x41\x00\x41\xff\xff\x61P\x7f\x62\xc3\xa9\x60\x61c\xff\xff";
+        assert_eq!(parsed(cbor), Some(json!({"Data": "AP8=", "P": "éc"})));
+        assert!((0..cbor.len()).all(|end| parsed(&cbor[..end]).is_none()));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::{
     starter::StartingInstance,
 };
 use parking_lot::Mutex;
+use stator_environment::Backoff;
 use std::{
     collections::HashMap,
     sync::{Arc, Weak},
@@ -29,9 +30,8 @@ const STARTS_MAX: usize = 2;
 const INIT_TIMEOUT: Duration = Duration::from_secs(130);
 /// Maximum time for which a start waits for capacity on a full node, before it is retried.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The delay after a failed start, which doubles with each further failure up to [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The delays after failed starts.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
 /// Maximum length of a function's error in a status, which every node stores.
 const ERROR_CHARACTERS_MAX: usize = 256;
 
@@ -230,7 +230,7 @@ impl RunnerInner {
             Err(StartError::Temporary(error)) => error.to_string(),
             Err(StartError::Permanent(error)) => set.error.insert(error).clone(),
         };
-        let backoff = BACKOFF_MIN.saturating_mul(1 << set.failures.min(16)).min(BACKOFF_MAX);
+        let backoff = BACKOFF.delay(set.failures);
         (set.failures, set.retry_at) = (set.failures.saturating_add(1), self.environment.clock.elapsed() + backoff);
         self.metrics.provisioned_start_failures.inc();
         tracing::warn!(function = deployment.arn, error, ?backoff, "cannot start a provisioned instance; will retry");

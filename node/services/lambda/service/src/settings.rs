@@ -1,5 +1,6 @@
 //! Operator settings for function invocation.
 
+use stator_environment::Backoff;
 use std::time::Duration;
 
 /// Settings for function invocation. `Default` returns the default that each field documents.
@@ -35,8 +36,8 @@ pub struct Settings {
 impl Settings {
     /// Returns the backoff after a temporary error, given the number of consecutive `earlier` errors.
     pub(crate) fn backoff(&self, earlier: u64) -> Duration {
-        let [initial, maximum] = self.throttle_waits;
-        initial.saturating_mul(1_u32 << earlier.min(16)).min(maximum)
+        let [min, max] = self.throttle_waits;
+        Backoff { min, max }.delay(u32::try_from(earlier).unwrap_or(u32::MAX))
     }
 
     /// Returns the longest delay by which an event can be postponed.

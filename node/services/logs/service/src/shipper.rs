@@ -11,6 +11,7 @@ use crate::{
 use parking_lot::Mutex;
 use stator_aws::tags::Tags;
 use stator_cluster::Deadline;
+use stator_environment::Backoff;
 use stator_logs_api::{Cursor, Group, LogsError, Stream, encode_batch};
 use std::{
     collections::BTreeMap,
@@ -33,7 +34,7 @@ const BATCHES_CONCURRENT_MAX: usize = 8;
 /// backoff.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const TOTAL_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_WAITS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 /// How long this node caches a log group. After a group is deleted, the node may still write lines to it for this long,
 /// plus the duration of one write attempt. The cleanup of deleted groups ([`sweep`](crate::sweep)) therefore runs for
 /// longer than that.
@@ -95,7 +96,7 @@ impl Logs {
 
     async fn ship_batch(&self, batch: Batch) {
         let until = self.environment.clock.elapsed() + TOTAL_RETRY_TIMEOUT;
-        let mut wait = RETRY_WAITS[0];
+        let mut wait = BACKOFF.min;
         loop {
             match self.put_batch_if_allowed(&batch, self.deadline(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => return self.finish(&batch, true),
@@ -113,7 +114,7 @@ impl Logs {
                 }
             }
             self.environment.sleep(wait).await;
-            wait = (wait * 2).min(RETRY_WAITS[1]);
+            wait = BACKOFF.after(wait);
         }
     }
 

@@ -3,17 +3,17 @@
 use crate::entities::{DEFINITION_ROW, PROGRESS_ROW, Progress, SCHEDULE, SETTINGS, Snapshot, encode, entity};
 use stator_cluster::Deadline;
 use stator_commands::messages::ListEntities;
+use stator_environment::Backoff;
 use stator_format::{FormatError, decode};
 use stator_item::Token;
 use stator_messages::{Commit, EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError};
 use stator_scheduler_state::{GroupRefusal, Groups, Schedule};
-use std::time::Duration;
 
 /// The number of entities that one page visits.
 const PAGE_ENTITIES: u32 = 200;
-/// The first delay after a conflict. It doubles up to a second, as the entity may be waiting for its trim.
-const CONFLICT_DELAY: Duration = Duration::from_millis(5);
+/// The delays after conflicts. They grow, as the entity may be waiting for its trim.
+const CONFLICT_BACKOFF: Backoff = Backoff::from_millis(5, 1_000);
 
 /// The reason why a schedule could not be read or changed.
 #[derive(Debug, thiserror::Error)]
@@ -129,7 +129,7 @@ async fn modify(
     plan: impl Fn(&Snapshot) -> Result<Option<Commit>, StoreError>,
     by: Deadline,
 ) -> Result<(), StoreError> {
-    let mut delay = CONFLICT_DELAY;
+    let mut delay = CONFLICT_BACKOFF.min;
     loop {
         let Some(commit) = plan(&read(messages, entity, by).await?)? else { return Ok(()) };
         match messages.commit(entity, commit, by).await {
@@ -138,6 +138,6 @@ async fn modify(
             committed => return Ok(committed.map(drop)?),
         }
         messages.environment.sleep(delay).await;
-        delay = (2 * delay).min(Duration::from_secs(1));
+        delay = CONFLICT_BACKOFF.after(delay);
     }
 }

@@ -33,21 +33,8 @@ impl TestRequest {
     }
 }
 
-fn signer(token: Option<&str>) -> Signer {
-    token.into_iter().fold(Signer::new("AKIDEXAMPLE", SECRET, "eu-central-1"), Signer::with_session_token)
-}
-
-fn sign(signer: &mut Signer, token: Option<&str>, headers: &[(&str, &str)], ms: u64) -> TestRequest {
-    let headers = headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let (method, path, body) = ("POST".into(), "/".into(), "{}".into());
-    let request = TestRequest { method, path, query: String::new(), headers, body, token: token.map(Into::into) };
-    let signed = request.with_head(|head| signer.sign(head, ms));
-    let request = request.with("x-amz-date", &signed.date).with("authorization", &signed.authorization);
-    token.into_iter().fold(request, |request, token| request.with("x-amz-security-token", token))
-}
-
 fn signed(token: Option<&str>, headers: &[(&str, &str)]) -> TestRequest {
-    sign(&mut signer(token), token, headers, NOW_MS)
+    TestRequest::signed("/", headers, "{}", token, NOW_MS).unwrap()
 }
 
 #[test]
@@ -100,18 +87,18 @@ fn forged_presigned_oversized_and_reordered_requests_are_not_cached() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// The full verification keeps no state, so it also checks the `Signer`, which shares code with the cache.
     #[test]
     fn sequence_of_valid_and_tampered_requests_gets_the_results_of_a_full_verification(
         token in prop::sample::select(vec![None, Some("token")]),
         steps in prop::collection::vec((0usize..3, 0usize..3, 0u64..2, 0usize..12), 1..16),
     ) {
-        let (mut signer, long) = (signer(token), "x".repeat(3_000));
+        let long = "x".repeat(3_000);
         let values = ["one", "two  blanks", long.as_str()];
         let headers = |id: usize, target: usize| [("amz-sdk-invocation-id", values[id]), HOST, (GET.0, values[target])];
         let cached = signed(token, &headers(0, 0)).cache().unwrap().unwrap();
         for (id, target, second, change) in steps {
-            let mut request = sign(&mut signer, token, &headers(id, target), NOW_MS + second * 1_000);
+            let now_ms = NOW_MS + second * 1_000;
+            let mut request = TestRequest::signed("/", &headers(id, target), "{}", token, now_ms).unwrap();
             match change {
                 0 => request.body.push(' '),
                 1 => request.path.push('x'),

@@ -17,7 +17,7 @@ use stator_commands::{
     Refusal,
     regions::{DescribeRegionFeeds, FenceWrites, RegionFeedStatus, Replicate},
 };
-use stator_environment::{InFlight, Register};
+use stator_environment::{Backoff, InFlight, Register};
 use stator_item::{PartitionId, RegionId, TableId};
 use stator_jobs::{broadcast, broadcast_with_retired, watch_catalog};
 use stator_mutants::Mutant;
@@ -27,9 +27,8 @@ use std::{
     time::Duration,
 };
 
-/// Initial delay before an unchanged replica list is sent to a region again. It doubles up to [`RESEND_DELAY_MAX`].
-const RESEND_DELAY_MIN: Duration = Duration::from_secs(1);
-const RESEND_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The delays before an unchanged replica list is sent to a region again.
+const RESEND_BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 /// Time within which a healthy node learns that a table is being deleted and rejects writes to it. Writes through
 /// lagging nodes are stopped by [`FenceWrites`].
 const PROPAGATION_DELAY: Duration = Duration::from_secs(2);
@@ -230,7 +229,7 @@ impl Replicas {
             tracing::warn!(table = table.name, %region, %error,
                 "a new global table replica has received all items, but cannot be made ACTIVE yet; will retry"
             );
-            self.node.environment().sleep(RESEND_DELAY_MIN).await;
+            self.node.environment().sleep(RESEND_BACKOFF.min).await;
         }
         prepared.is_ok()
     }
@@ -301,7 +300,7 @@ impl Replicas {
         }
         if let Err(error) = self.share_before_leaving(table, own, global).await {
             self.messages_failed.inc();
-            self.node.environment().sleep(RESEND_DELAY_MIN).await;
+            self.node.environment().sleep(RESEND_BACKOFF.min).await;
             return Err(Refusal::Unavailable(error.to_string()));
         }
         if self.node.catalog().regions().table(table).is_some_and(|now| now.version() != global.version()) {
@@ -451,8 +450,8 @@ fn with_backfilled_active(global: &GlobalTable, backfilled: &BTreeSet<RegionId>)
 fn next_send(before: Option<&SentState>, global: &GlobalTable, now: Duration) -> Option<SentState> {
     let wait = match before.filter(|before| before.global == *global) {
         Some(before) if now < before.resend_at => return None,
-        Some(before) => RESEND_DELAY_MAX.min(before.wait * 2),
-        None => RESEND_DELAY_MIN,
+        Some(before) => RESEND_BACKOFF.after(before.wait),
+        None => RESEND_BACKOFF.min,
     };
     Some(SentState { global: global.clone(), wait, resend_at: now + wait })
 }

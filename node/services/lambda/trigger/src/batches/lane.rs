@@ -3,12 +3,11 @@
 use super::Now;
 use crate::{discard::Condition, event::BufferedRecord};
 use bytes::Bytes;
+use stator_backoff::Backoff;
 use stator_commands::triggers::{Retry, SequenceRange};
 use std::{collections::VecDeque, time::Duration};
 
-/// The retry delay after the first failure. It doubles up to `BACKOFF_MAX`, and jitter shortens it by up to half.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::from_millis(100, 30_000);
 
 #[derive(Default)]
 pub(super) struct Lane {
@@ -126,9 +125,7 @@ impl Lane {
     /// Schedules a retry, with exponential backoff and jitter.
     pub fn back_off(&mut self, now: &Now) {
         let Some(work) = &mut self.work else { return };
-        let longest = BACKOFF_MIN.saturating_mul(1 << work.backoffs.min(16)).min(BACKOFF_MAX);
-        let half_ms = u64::try_from(longest.as_millis() / 2).unwrap_or(u64::MAX).max(1);
-        let wait = longest / 2 + Duration::from_millis(now.random % half_ms);
+        let wait = BACKOFF.delay_with_jitter(work.backoffs, now.random);
         work.backoffs += 1;
         work.phase = Phase::Waiting { until: now.elapsed + wait };
     }

@@ -7,13 +7,13 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use stator_aws::sigv4::{SignedRequest, Signer};
 use stator_catalog::{Catalog, Change, Outcome, Secret, SystemTable};
 use stator_cluster::{CatalogPredicate, ChangeError, Deadline, Node, Tables};
 use stator_environment::BoxFuture;
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Peer, Probes, Services};
 use stator_item::{TableId, Token};
 use stator_messaging::{Envelope, Messages, Messaging, SendError, SendResults, Sender, Target};
+use stator_signer::Signer;
 use stator_sns_state::Topics;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
 use std::{
@@ -197,20 +197,12 @@ impl Api {
         let escape = |text: &str| text.replace('%', "%25").replace('&', "%26").replace('+', "%2B");
         let mut form = format!("Action={action}&Version=2010-03-31&TopicArn={}", arn("sns", "t"));
         parameters.iter().for_each(|(name, value)| form += &format!("&{name}={}", escape(value)));
-        let (mut request, mut gateway) = (Request::post("/").header("host", "h"), &self.gateway);
-        if let Some(mut signer) = signer {
-            let unsigned = SignedRequest {
-                method: "POST",
-                path: "/",
-                query: "",
-                headers: &[("host", b"h")],
-                body: form.as_bytes(),
-            };
-            let signed = signer.sign(&unsigned, self.messages.environment.clock.wall_ms());
-            request = request.header("authorization", signed.authorization).header("x-amz-date", signed.date);
+        let (mut request, mut gateway) = (Request::post("/").header("host", "h").body(()).unwrap(), &self.gateway);
+        if let Some(signer) = signer {
+            signer.sign(&mut request, form.as_bytes(), self.messages.environment.clock.wall_ms()).unwrap();
             gateway = &self.verifying_gateway;
         }
-        let (head, ()) = request.body(()).unwrap().into_parts();
+        let (head, ()) = request.into_parts();
         let serving = gateway.serve_complete(&*self.sns, Default::default(), (&head, form.into()), Peer::default());
         let (head, body) = Box::pin(serving).await.into_parts();
         let Ok(body) = body.collect().await;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_changelog::HOPS_MAX;
 use stator_cluster::Deadline;
-use stator_environment::BoxFuture;
+use stator_environment::{Backoff, BoxFuture};
 use stator_gateway::{Action, Keys};
 use stator_item::Uuid;
 use stator_messages::EntityId;
@@ -23,8 +23,8 @@ use stator_step_functions_language::{Json, MAX_PAYLOAD_BYTES};
 use stator_step_functions_state::Machine;
 use std::{sync::Arc, time::Duration};
 
-/// The first delay after a conflict with a deleted entity. It doubles, as the entity may be waiting for its trim.
-const CONFLICT_DELAY: Duration = Duration::from_millis(5);
+/// The delays after conflicts with a deleted entity. They grow, as the entity may be waiting for its trim.
+const CONFLICT_BACKOFF: Backoff = Backoff::from_millis(5, 1_000);
 
 impl Executions {
     /// Starts an execution, and returns once its first step is durable.
@@ -130,7 +130,7 @@ pub(super) async fn start(
         }
         refusal.map_or(Ok(()), Err)?;
         executions.environment().sleep(delay.min(time_left(executions.environment(), by))).await;
-        delay = (2 * delay).clamp(CONFLICT_DELAY, Duration::from_secs(1));
+        delay = CONFLICT_BACKOFF.after(delay);
     }
 }
 

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use serde_json::Value;
 use stator_aws::Error;
-use stator_environment::{BoxFuture, Environment};
+use stator_environment::{Backoff, BoxFuture, Environment};
 use stator_gateway::{Gateway, RoleClient};
 use stator_item::Uuid;
 use stator_lambda_api::lineage::{self, TRACE_HEADER};
@@ -24,8 +24,7 @@ use tokio::sync::SetOnce;
 
 /// The time for which a request is retried. It outlasts an election, and the shutdown of this node.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
 stator_environment::metrics! {
     struct Metrics in "stator_workflow_task" {
@@ -72,7 +71,7 @@ impl GatewayTasks {
         // The node is stopping. Leave the task to the node that takes the execution over.
         let Some(gateway) = services.gateway.upgrade() else { return std::future::pending().await };
         let (environment, request) = (&services.environment, request_of(action, &call)?);
-        let (mut delay, mut first_failure, mut is_catalog_fresh) = (RETRY_DELAY_MIN, None, false);
+        let (mut delay, mut first_failure, mut is_catalog_fresh) = (BACKOFF.min, None, false);
         loop {
             let response = match services.invoker.as_deref().filter(|_| action.is_invoke()) {
                 Some(invoker) => invoke(&gateway, invoker, &request, &call).await,
@@ -102,7 +101,7 @@ impl GatewayTasks {
                 "retrying a task's request"
             );
             environment.sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            delay = BACKOFF.after(delay);
         }
     }
 }

@@ -11,14 +11,13 @@ use stator_backup_state::{
 use stator_catalog::{Catalog, Change, JobId, TableDescription};
 use stator_cluster::Deadline;
 use stator_commands::Refusal;
-use stator_environment::ObjectError;
+use stator_environment::{Backoff, ObjectError};
 use stator_item::TableId;
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for one partition command or catalog change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The initial and the maximum delay between retries.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(20), Duration::from_secs(2)];
+const BACKOFF: Backoff = Backoff::from_millis(20, 2_000);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
@@ -166,7 +165,7 @@ impl Worker {
         F: Future<Output = Result<T, E>>,
         E: Into<RequestError>,
     {
-        let (mut since, mut wait) = (self.now(), RETRY_DELAYS[0]);
+        let (mut since, mut wait) = (self.now(), BACKOFF.min);
         loop {
             match attempt().await.map_err(Into::into) {
                 Ok(done) => return Ok(done),
@@ -174,7 +173,7 @@ impl Worker {
                 Err(RequestError::Transient(failure))
                     if self.now() < since + self.shared.archive.settings.stall_timeout =>
                 {
-                    if wait == RETRY_DELAYS[1] {
+                    if wait == BACKOFF.max {
                         tracing::warn!(
                             kind = ?self.kind, id = %self.id, reason = failure.message,
                             "loading files into a table is stalled; still retrying"
@@ -186,7 +185,7 @@ impl Worker {
                 }
             }
             self.shared.node.environment().sleep(wait).await;
-            wait = (wait * 2).min(RETRY_DELAYS[1]);
+            wait = BACKOFF.after(wait);
             self.check()?;
         }
     }

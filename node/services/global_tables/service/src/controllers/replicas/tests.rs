@@ -27,7 +27,7 @@ fn replica_list_is_sent_to_a_region_immediately_if_changed_and_otherwise_with_ba
     let changed = with_backfilled_active(&table, &BTreeSet::from([RegionId(2)]));
     let next = next_send(sent.as_ref(), &changed, Duration::from_secs(92))
         .expect("a changed state should be sent immediately");
-    assert_eq!((next.wait, next.resend_at), (RESEND_DELAY_MIN, Duration::from_secs(93)));
+    assert_eq!((next.wait, next.resend_at), (RESEND_BACKOFF.min, Duration::from_secs(93)));
 }
 
 #[test]

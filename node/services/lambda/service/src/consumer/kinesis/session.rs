@@ -13,7 +13,7 @@ use crate::consumer::{
 use futures::stream::{FuturesUnordered, StreamExt};
 use stator_changelog::SequenceNumber;
 use stator_commands::triggers::TriggerPosition;
-use stator_environment::BoxFuture;
+use stator_environment::{Backoff, BoxFuture};
 use stator_kinesis_shards::{LogRange, ShardError, ShardPage, StoredRecord};
 use stator_kinesis_state::{Shard, Stream};
 use stator_messages::{EntityId, Refusal};
@@ -32,8 +32,8 @@ const READ_RESERVED_BYTES: usize = 2 << 20;
 const LONG_POLL: Duration = Duration::from_secs(10);
 /// The pause after a failed read, and between two checks of the node's memory budget.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// The first and the longest pause between two reads of an unfinished parent's position.
-const PARENT_POLL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// The pauses between two reads of an unfinished parent's position.
+const PARENT_POLL: Backoff = Backoff::from_millis(50, 2_000);
 /// The number of failed saves after which a changed mapping goes on from its older position.
 const FINAL_SAVES_MAX: u32 = 3;
 /// The shortest time between a failed save and the warning about it, and between two such warnings.
@@ -153,7 +153,7 @@ pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Res
 async fn wait_for_parents(runner: &Runner, config: &Arc<Config>, shard: &Shard) -> Result<bool, MessagesError> {
     let messages = &runner.shared.triggers.messages;
     for parent in &shard.parents {
-        let mut pause = PARENT_POLL.0;
+        let mut pause = PARENT_POLL.min;
         loop {
             let Some((_, stream)) = runner.source().filter(|_| runner.is_current(config)) else { return Ok(false) };
             let Some(entity) = stream.shard(*parent).map(|it| position::entity(runner.id, &stream, it)) else { break };
@@ -161,7 +161,7 @@ async fn wait_for_parents(runner: &Runner, config: &Arc<Config>, shard: &Shard) 
                 break;
             }
             messages.environment.sleep(pause).await;
-            pause = (2 * pause).min(PARENT_POLL.1);
+            pause = PARENT_POLL.after(pause);
         }
     }
     Ok(true)
