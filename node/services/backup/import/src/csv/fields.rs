@@ -1,52 +1,62 @@
-//! Splits CSV into rows and fields.
+//! Splits CSV into rows and fields with csv-core.
 //!
-//! Only a delimiter or a line break may follow a closing quote (RFC 4180). This is enforced because a lenient parser
-//! would treat a stray quote as the start of a field, and merge all rows up to the next quote into it. A quote inside
-//! an unquoted field is harmless, and is treated as an ordinary character. Lines end with LF, CRLF or CR. Empty lines
-//! are skipped.
+//! Only a delimiter or a line break may follow a closing quote (RFC 4180). This module enforces that, because csv-core
+//! treats a stray quote as the start of a field, and merges all rows up to the next quote into it. A quote inside an
+//! unquoted field is harmless, and is treated as an ordinary character. Lines end with LF, CRLF or CR. Empty lines are
+//! skipped.
 
 use crate::record::ParseError;
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
 /// The maximum total size of a row's fields. It exceeds the size of the largest item in base64.
 const ROW_BYTES_MAX: usize = 1 << 20;
 const COLUMNS_MAX: usize = 16_384;
 
+/// The part that has been read of a field that begins with a quote.
+struct QuotedField {
+    first_line: u64,
+    /// The length in the file.
+    raw_bytes: usize,
+    /// The length that the field's text has when it is quoted correctly.
+    expected_bytes: usize,
+    ends_with_quote: bool,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum Position {
     RowStart,
     FieldStart,
-    Unquoted,
-    Quoted,
-    /// The parser has just read a quote inside a quoted field. That quote closes the field unless another quote
-    /// follows.
-    AfterQuote,
+    InField,
 }
 
 pub(super) struct Fields {
-    delimiter: u8,
+    reader: Reader,
     has_quoting: bool,
-    state: State,
+    position: Position,
+    quoted: Option<QuotedField>,
     /// The concatenated fields of the current row, without their quotes. `ends` holds the end offset of each field.
     text: Vec<u8>,
     ends: Vec<usize>,
     is_too_large: bool,
-    /// The current line number, starting at 1. `quote_line` is the line on which the last quoted field began.
+    /// The current line number, starting at 1. csv-core does not count lines that end with CR.
     line: u64,
-    quote_line: u64,
     is_after_cr: bool,
 }
 
 impl Fields {
     pub fn new(delimiter: u8, has_quoting: bool) -> Fields {
+        let mut reader = ReaderBuilder::new().delimiter(delimiter).quoting(has_quoting).build();
+        // csv-core removes a byte order mark from its first input, but the file's mark has already been removed.
+        reader.read_field(b"\n", &mut [0]);
         Fields {
-            delimiter,
+            reader,
             has_quoting,
-            state: State::RowStart,
+            position: Position::RowStart,
+            quoted: None,
             text: Vec::new(),
             ends: Vec::new(),
             is_too_large: false,
             line: 1,
-            quote_line: 1,
             is_after_cr: false,
         }
     }
@@ -54,64 +64,84 @@ impl Fields {
     /// Consumes `rest` up to the end of the next row, which [`Fields::row`] then returns. Returns `None` if more text
     /// is needed.
     pub fn read_row(&mut self, rest: &mut &[u8]) -> Option<Result<(), ParseError>> {
-        loop {
-            let byte = *rest.split_off_first()?;
-            let is_line_end = matches!(byte, b'\r' | b'\n');
+        if self.position == Position::RowStart {
+            self.consume(rest, rest.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count());
+            self.text.clear();
+            self.ends.clear();
+            self.is_too_large = false;
+        }
+        let mut buffer = [0; 512];
+        // csv-core takes an empty input for the end of the file.
+        while let Some(first) = rest.first() {
+            if self.position != Position::InField && self.has_quoting && *first == b'"' {
+                self.quoted = Some(QuotedField {
+                    first_line: self.line,
+                    raw_bytes: 0,
+                    expected_bytes: 2,
+                    ends_with_quote: false,
+                });
+            }
+            self.position = Position::InField;
+            let (result, read, written) = self.reader.read_field(rest, &mut buffer);
+            let terminator_bytes = usize::from(matches!(result, ReadFieldResult::Field { .. }));
+            let raw = self.consume(rest, read - terminator_bytes);
+            self.push(raw, &buffer[..written]);
+            let ReadFieldResult::Field { record_end } = result else { continue };
+            let ended = self.end_field();
+            self.consume(rest, terminator_bytes);
+            self.position = if record_end { Position::RowStart } else { Position::FieldStart };
+            if record_end || ended.is_err() {
+                return Some(ended);
+            }
+        }
+        None
+    }
+
+    /// Removes `length` bytes from `rest`, counts their lines and returns them.
+    fn consume<'t>(&mut self, rest: &mut &'t [u8], length: usize) -> &'t [u8] {
+        let (taken, tail) = rest.split_at(length);
+        for &byte in taken {
             self.line += u64::from(byte == b'\r' || byte == b'\n' && !self.is_after_cr);
             self.is_after_cr = byte == b'\r';
-            if self.state == State::RowStart {
-                if is_line_end {
-                    continue;
-                }
-                self.text.clear();
-                self.ends.clear();
-                (self.state, self.is_too_large) = (State::FieldStart, false);
-            }
-            match (self.state, byte) {
-                (State::Quoted, b'"') => self.state = State::AfterQuote,
-                (State::Quoted, _) | (State::AfterQuote, b'"') => self.push(byte, State::Quoted),
-                _ if is_line_end => {
-                    self.end_field(State::RowStart);
-                    return Some(Ok(()));
-                }
-                _ if byte == self.delimiter => self.end_field(State::FieldStart),
-                (State::AfterQuote, _) => return Some(Err(self.text_after_quote())),
-                (State::FieldStart, b'"') if self.has_quoting => {
-                    (self.state, self.quote_line) = (State::Quoted, self.line);
-                }
-                _ => self.push(byte, State::Unquoted),
-            }
         }
+        *rest = tail;
+        taken
     }
 
-    fn push(&mut self, byte: u8, next: State) {
-        self.is_too_large |= self.text.len() >= ROW_BYTES_MAX;
+    /// Adds a part of a field, which is `raw` in the file and `text` without its quoting.
+    fn push(&mut self, raw: &[u8], text: &[u8]) {
+        if let (Some(field), Some(last)) = (&mut self.quoted, raw.last()) {
+            field.raw_bytes += raw.len();
+            field.expected_bytes += text.len() + memchr::memchr_iter(b'"', text).count();
+            field.ends_with_quote = *last == b'"';
+        }
+        self.is_too_large |= self.text.len() + text.len() > ROW_BYTES_MAX;
         if !self.is_too_large {
-            self.text.push(byte);
+            self.text.extend_from_slice(text);
         }
-        self.state = next;
     }
 
-    fn end_field(&mut self, next: State) {
+    fn end_field(&mut self) -> Result<(), ParseError> {
+        if let Some(field) = self.quoted.take()
+            && (!field.ends_with_quote || field.raw_bytes != field.expected_bytes)
+        {
+            return Err(ParseError::Quoting(format!(
+                "A field begins with a quote in line {}, and text follows its closing quote in line {}. Put the field \
+                 in quotes, and double each quote inside it",
+                field.first_line, self.line
+            )));
+        }
         self.is_too_large |= self.ends.len() >= COLUMNS_MAX;
         if !self.is_too_large {
             self.ends.push(self.text.len());
         }
-        self.state = next;
+        Ok(())
     }
 
-    fn text_after_quote(&self) -> ParseError {
-        ParseError::Quoting(format!(
-            "A field begins with a quote in line {}, and text follows its closing quote in line {}. Put the field in \
-             quotes, and double each quote inside it",
-            self.quote_line, self.line
-        ))
-    }
-
-    /// Returns an error if the parser is inside a quoted field. Called at the end of the file.
+    /// Returns an error if a quoted field is still open. Called after the line break that ends the file.
     pub fn unclosed_quote(&self) -> Option<ParseError> {
-        let text = format!("The quote in line {} is not closed before the end of the file", self.quote_line);
-        (self.state == State::Quoted).then_some(ParseError::Quoting(text))
+        let line = self.quoted.as_ref()?.first_line;
+        Some(ParseError::Quoting(format!("The quote in line {line} is not closed before the end of the file")))
     }
 
     /// Returns the fields of the row that has just ended.

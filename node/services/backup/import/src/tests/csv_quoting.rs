@@ -20,6 +20,19 @@ fn text_after_closing_quote_aborts_file_and_reports_both_line_numbers() {
 }
 
 #[test]
+fn text_after_closing_quote_is_detected_if_the_field_ends_with_a_quote_or_is_oversized() {
+    for field in [r#""a"b""#, r#""a"b"""#, r#""" """#, &format!("\"{}\"b", "a".repeat(2 << 20))] {
+        let end = read_stored(csv(None), Compression::None, format!("s\n{field}\nc\n").as_bytes()).1;
+        assert!(matches!(end, ReadStep::Unreadable(FileReadError::Quoting(_))), "{field:.20}");
+    }
+}
+
+#[test]
+fn second_byte_order_mark_is_part_of_the_first_field() {
+    assert_eq!(items(csv(Some(&["s"])), "\u{feff}\u{feff}a"), [item(r#"{"s":{"S":"\ufeffa"}}"#)]);
+}
+
+#[test]
 fn stray_quote_is_detected_in_rows_skipped_by_a_resumed_import() {
     let reader = Reader::new(csv(None), Compression::None).skipping(5);
     assert_eq!(outline(read_all(reader, b"s\n\"a\"b\nc\n", || 1)), "!");
