@@ -1,5 +1,7 @@
 //! Writes items as Ion text. Names are always quoted, because unquoted `null`, `a.b` or `$10` would mean something
 //! else. JSON's string escapes are also valid in Ion.
+//!
+//! ion-rs 1.2 is not used here, because it writes 24 control characters unescaped, and cannot read the result.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_item::{Item, Number, Value, json::write_string};

@@ -76,6 +76,28 @@ fn ion_export_writes_decimals_quoted_names_and_annotated_sets() {
 }
 
 #[test]
+fn ion_export_is_read_back_by_the_import_through_ion_rs() {
+    use stator_import::{Compression, Format, ReadStep, Reader, fuzz::read_all};
+    let characters = ('\0'..='\u{ff}').chain(['\u{2028}', '\u{feff}', '\u{ffff}', char::MAX]).map(String::from);
+    let words = ["$4", "$ion_1_0", "null", "''", "\\U", "{{", "/*", "::"].map(String::from);
+    let texts = characters.chain(words).map(|text| (text.clone(), Value::String(text))).collect();
+    let nines = "9".repeat(38);
+    let types = item(&json!({
+        "l": {"L": [{"NULL": true}, {"BOOL": false}, {"M": {}}, {"L": []}, {"S": ""}]},
+        "bs": {"BS": ["", "AA==", "//8=", "////"]}, "ss": {"SS": ["", "x"]},
+        "ns": {"NS": ["0", "-0.05", "1e-130", nines, format!("-{nines}e88"), format!("{nines}e-167")]},
+    }));
+    let deepest = (0..30).fold(types, |inner, _| Item::from([("m".to_owned(), Value::Map(inner))]));
+    let longest = Item::from([("\n".repeat(65_535), Value::Binary(vec![0xff; 70_000].into()))]);
+    let items = [texts, deepest, longest];
+    let ion = ExportRequest { format: ExportFormat::Ion, ..Default::default() };
+    let text = lines(ion, items.iter().map(|item| entry(None, Some(item)))).join("\n");
+    let (entries, end) = read_all(Reader::new(Format::Ion, Compression::None), text.as_bytes(), || usize::MAX);
+    assert_eq!(end, ReadStep::Ended);
+    assert_eq!(entries.into_iter().map(|entry| entry.record.unwrap().item).collect::<Vec<_>>(), items);
+}
+
+#[test]
 fn incremental_export_writes_only_the_item_images_selected_by_its_view_type() {
     let (one, two) = (version(1), version(2));
     let pairs =

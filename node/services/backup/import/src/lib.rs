@@ -16,6 +16,7 @@ pub mod fuzz;
 mod guess;
 mod ion;
 pub mod manifest;
+mod plain_json;
 mod reader;
 mod record;
 pub mod report;

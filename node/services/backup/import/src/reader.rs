@@ -5,7 +5,7 @@ use crate::{
     csv::{CsvOptions, Rows},
     dynamodb_json::{self, Layout},
     envelope::Container,
-    ion,
+    ion, plain_json,
     record::{Entry, FileReadError, ParseError, Record},
     splitter::{Splitter, Syntax},
 };
@@ -95,7 +95,7 @@ impl Reader {
                 json_in(Container::BatchRequests, |text| dynamodb_json::write_request(text).map(Some))
             }
             Format::Ion => Source::Split(Box::new(Splitter::new(Syntax::Ion)), ion::record),
-            Format::Json => json_in(Container::Sequence, |text| ion::plain_json(text).map(Some)),
+            Format::Json => json_in(Container::Sequence, |text| plain_json::record(text).map(Some)),
             Format::Csv(csv) => Source::Csv(Box::new(Rows::new(csv))),
         };
         let records = Records { source, allows_conditions: false, skipped: 0, next: 0 };

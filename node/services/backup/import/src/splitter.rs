@@ -1,5 +1,9 @@
 //! Splits JSON or Ion text into records by matching brackets. A record may therefore span several lines, and a line may
 //! hold several records.
+//!
+//! The text arrives in chunks, and a record that is too large must be skipped without being buffered. The streaming
+//! parsers do not fit: actson 2.1 holds each string in memory, struson 0.7 needs a blocking reader, and both read only
+//! JSON.
 
 use crate::{
     envelope::{Container, Envelope},
@@ -114,7 +118,11 @@ impl Splitter {
             }
             let byte = *bytes.get(at)?;
             at += 1;
-            self.state = match self.inside(byte) {
+            self.state = match self.state.inside(byte) {
+                Some(LexerState::Blob) if self.state == LexerState::Brace => {
+                    self.depth += 1;
+                    LexerState::Blob
+                }
                 Some(state) => state,
                 None => match byte {
                     b'}' | b']' if self.depth <= 1 => {
@@ -127,12 +135,35 @@ impl Splitter {
         }
     }
 
+    fn outside(&mut self, byte: u8) -> LexerState {
+        match byte {
+            b'{' | b'[' => self.depth += 1,
+            b'}' | b']' => self.depth -= 1,
+            b',' => self.commas += 1,
+            _ => {}
+        }
+        LexerState::started_by(byte, self.syntax)
+    }
+}
+
+/// Returns the length of the string, quoted symbol, comment or blob that Ion text starts with, or 1 if it starts with
+/// something else. A blob ends before its closing braces. Returns `None` if the text ends inside the token.
+pub(crate) fn ion_token_length(text: &[u8]) -> Option<usize> {
+    let mut state = LexerState::started_by(*text.first()?, Syntax::Ion);
+    for (at, byte) in text.iter().enumerate().skip(1) {
+        let Some(next) = state.inside(*byte) else { return Some(at) };
+        state = next;
+    }
+    matches!(state, LexerState::Outside | LexerState::LineComment).then_some(text.len())
+}
+
+impl LexerState {
     /// Returns the next lexer state if `byte` belongs to a string, a blob or a comment, and `None` otherwise.
-    fn inside(&mut self, byte: u8) -> Option<LexerState> {
-        Some(match (self.state, byte) {
+    fn inside(self, byte: u8) -> Option<LexerState> {
+        Some(match (self, byte) {
             (LexerState::Quotes(quote), b'\\') => LexerState::Escape(quote),
-            (LexerState::Quotes(_), _) => LexerState::Outside,
-            (LexerState::Escape(quote), _) => LexerState::Quotes(quote),
+            (LexerState::Quotes(quote), _) if byte == quote => LexerState::Outside,
+            (LexerState::Quotes(quote) | LexerState::Escape(quote), _) => LexerState::Quotes(quote),
             (LexerState::Opening(1), b'\'') => LexerState::Opening(2),
             (LexerState::Opening(1), b'\\') => LexerState::Escape(b'\''),
             (LexerState::Opening(1), _) => LexerState::Quotes(b'\''),
@@ -141,10 +172,7 @@ impl Splitter {
             (LexerState::Long(quotes), b'\'') => LexerState::Long(quotes + 1),
             (LexerState::Long(_), b'\\') => LexerState::LongEscape,
             (LexerState::Long(_), _) => LexerState::Long(0),
-            (LexerState::Brace, b'{') => {
-                self.depth += 1;
-                LexerState::Blob
-            }
+            (LexerState::Brace, b'{') => LexerState::Blob,
             (LexerState::Blob, b'}') => return None,
             (LexerState::Blob, _) => LexerState::Blob,
             (LexerState::Slash, b'/') => LexerState::LineComment,
@@ -158,14 +186,8 @@ impl Splitter {
         })
     }
 
-    fn outside(&mut self, byte: u8) -> LexerState {
-        match byte {
-            b'{' | b'[' => self.depth += 1,
-            b'}' | b']' => self.depth -= 1,
-            b',' => self.commas += 1,
-            _ => {}
-        }
-        match (byte, self.syntax) {
+    fn started_by(byte: u8, syntax: Syntax) -> LexerState {
+        match (byte, syntax) {
             (b'"', _) => LexerState::Quotes(b'"'),
             (b'\'', Syntax::Ion) => LexerState::Opening(1),
             (b'{', Syntax::Ion) => LexerState::Brace,

@@ -1,4 +1,5 @@
 mod csv_quoting;
+mod ion_text;
 mod typed_json;
 
 use crate::{fuzz::read_all, report::gzip, *};
