@@ -1,6 +1,5 @@
 """The section on APIs: the cost of routes and of the HTTP proxy, and the effect of a public flood on tables."""
 
-import asyncio
 import os
 import socket
 import threading
@@ -17,9 +16,9 @@ import web
 from iam import allow, create_user
 
 from . import generator, proxies, servers, workers
+from .http_client import Connection, in_lanes
 from .measuring import TICKS
 from .run import ITEM_BYTES, BenchError, alternate, data_folder
-from .signed import CONTENT_LENGTH
 
 ROUNDS = 7
 TURN_SECONDS = 2
@@ -34,6 +33,7 @@ HANDLER = f"def handle(event, context): return {{'statusCode': 200, 'body': '{BO
 
 TABLE_WORKLOADS, TABLE_ITEMS = ["get", "put"], 10_000
 # Each connection pipelines its requests, so that the flood's generator takes little CPU time from the server.
+# aiohttp cannot pipeline, so the flood uses plain sockets.
 FLOOD_CONNECTIONS, FLOOD_PIPELINE = 16, 400
 NOT_FOUND = b'{"message":"Not Found"}'
 
@@ -66,35 +66,23 @@ class Turn:
     port: int
     url: str
     headers: Callable = dict
-    body: bytes = b""
+    body: bytes | None = None
     lanes: int = FUNCTION_LANES
 
-    def _request(self):
-        url = urlsplit(self.url)
-        headers = {"Host": url.netloc} | self.headers() | ({"Content-Length": len(self.body)} if self.body else {})
-        method, lines = "POST" if self.body else "GET", [f"{name}: {value}" for name, value in headers.items()]
-        return "\r\n".join([f"{method} {url.path} HTTP/1.1", *lines, "", ""]).encode() + self.body
-
     def measure(self, seconds):
-        request, expected, server = self._request(), BODY.encode(), self.server
+        url, expected, server = urlsplit(self.url), BODY.encode(), self.server
+        method, headers = "POST" if self.body else "GET", {"Host": url.netloc} | self.headers()
 
-        async def repeat(worker, reader, writer):
+        async def repeat(worker, connection, _number):
             while worker.is_running():
-                writer.write(request)
-                head = await reader.readuntil(b"\r\n\r\n")
-                body = await reader.readexactly(int(CONTENT_LENGTH.search(head)[1]))
-                if not head.startswith(b"HTTP/1.1 200") or expected not in body:
-                    raise BenchError(f"{self.workload} on {server.name} failed: {head.splitlines()[0]} {body[:500]}")
+                _, body = await connection.request(method, url.path, headers=headers, data=self.body)
+                if expected not in body:
+                    raise BenchError(f"{self.workload} on {server.name} returned an unexpected body: {body[:500]}")
                 worker.tally.acknowledged.append(None)
 
-        async def work(worker):
-            connections = [await asyncio.open_connection("127.0.0.1", self.port) for _ in worker.lanes]
-            worker.begin()
-            await asyncio.gather(*(repeat(worker, *streams) for streams in connections))
-            worker.end()
-
+        work = in_lanes(lambda _: Connection(self.port), repeat)
         tree, before = ProcessTree(server.name, server.processes, server.ports, server.folder), server.usage()[0]
-        sample, _ = workers.measure(tree, self.workload, lambda worker: asyncio.run(work(worker)), self.lanes, seconds)
+        sample, _ = workers.measure(tree, self.workload, work, self.lanes, seconds)
         return sample | {"server_cpu_us": (server.usage()[0] - before) / sample["operations"] * 1e6}
 
 

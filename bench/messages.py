@@ -29,10 +29,10 @@ def create_queue(user):
     return user.client("sqs").create_queue(QueueName=NAME, Attributes={"VisibilityTimeout": "900"})["QueueUrl"]
 
 
-def batch_request(connection, url, **more):
-    """Returns a signed SendMessageBatch. `more` are parameters of each message."""
+def batch_sender(connection, url, **more):
+    """Returns a function that calls SendMessageBatch. `more` are parameters of each message."""
     entries = [{"Id": str(number), "MessageBody": workers.random_text(), **more} for number in range(QUEUE_BATCH)]
-    return connection.sign("SendMessageBatch", {"QueueUrl": url, "Entries": entries})
+    return partial(connection.call, "SendMessageBatch", QueueUrl=url, Entries=entries)
 
 
 async def delete(connection, url, messages):
@@ -44,19 +44,18 @@ async def delete(connection, url, messages):
 def _cycle(user, url):
     """Returns work in which each lane sends a batch, and then receives and deletes as many messages."""
 
-    async def repeat(worker, connection, send, receives):
+    async def repeat(worker, connection, send, receive):
         while worker.is_running():
-            worker.tally.acknowledged += [entry["MessageId"] for entry in (await connection.send(send))["Successful"]]
+            worker.tally.acknowledged += [entry["MessageId"] for entry in (await send())["Successful"]]
             messages = []
             while missing := QUEUE_BATCH - len(messages):
-                messages += (await connection.send(receives[missing])).get("Messages", [])
+                messages += (await receive(MaxNumberOfMessages=missing)).get("Messages", [])
             worker.tally.received += [one["MessageId"] for one in messages if len(one["Body"]) == ITEM_BYTES]
             await delete(connection, url, messages)
 
     def lane(worker, connection, _):
-        poll, counts = {"QueueUrl": url, "WaitTimeSeconds": 1}, range(1, QUEUE_BATCH + 1)
-        receives = {count: connection.sign("ReceiveMessage", poll | {"MaxNumberOfMessages": count}) for count in counts}
-        return repeat(worker, connection, batch_request(connection, url), receives)
+        receive = partial(connection.call, "ReceiveMessage", QueueUrl=url, WaitTimeSeconds=1)
+        return repeat(worker, connection, batch_sender(connection, url), receive)
 
     return in_lanes(user, "sqs", lane)
 
@@ -136,33 +135,33 @@ def queues(run):
 
 
 def _put_records(user):
-    async def repeat(worker, connection, request):
+    async def repeat(worker, connection, records):
         while worker.is_running():
-            reply = await connection.send(request)
+            reply = await connection.call("PutRecords", StreamName=NAME, Records=records)
             worker.tally.acknowledged += [record["SequenceNumber"] for record in reply["Records"]]
 
     def lane(worker, connection, _):
         data = (base64.b64encode(os.urandom(ITEM_BYTES)).decode() for _ in range(STREAM_BATCH))
         records = [{"PartitionKey": str(number), "Data": text} for number, text in enumerate(data)]
-        return repeat(worker, connection, connection.sign("PutRecords", {"StreamName": NAME, "Records": records}))
+        return repeat(worker, connection, records)
 
     return in_lanes(user, "kinesis", lane)
 
 
 async def _read_stream(user):
     """Returns the sequence numbers of the stream's records."""
-    connection, numbers = await Connection.open(user, "kinesis"), []
-    (shard,) = (await connection.call("ListShards", StreamName=NAME))["Shards"]
-    start = {"StreamName": NAME, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"}
-    iterator = (await connection.call("GetShardIterator", **start))["ShardIterator"]
-    while True:
-        page = await connection.call("GetRecords", ShardIterator=iterator)
-        complete = (record for record in page["Records"] if len(base64.b64decode(record["Data"])) == ITEM_BYTES)
-        numbers += [record["SequenceNumber"] for record in complete]
-        iterator = page["NextShardIterator"]
-        if not page["Records"] and not page["MillisBehindLatest"]:
-            connection.close()
-            return numbers
+    numbers = []
+    async with Connection(user, "kinesis") as connection:
+        (shard,) = (await connection.call("ListShards", StreamName=NAME))["Shards"]
+        start = {"StreamName": NAME, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"}
+        iterator = (await connection.call("GetShardIterator", **start))["ShardIterator"]
+        while True:
+            page = await connection.call("GetRecords", ShardIterator=iterator)
+            complete = (record for record in page["Records"] if len(base64.b64decode(record["Data"])) == ITEM_BYTES)
+            numbers += [record["SequenceNumber"] for record in complete]
+            iterator = page["NextShardIterator"]
+            if not page["Records"] and not page["MillisBehindLatest"]:
+                return numbers
 
 
 def _measure_stream(run, server, work, read_stored):

@@ -7,16 +7,14 @@ import base64
 import itertools
 import random
 import shutil
-import statistics
 import subprocess
-import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import cluster as clusters
 import pymongo
 
-from .run import CONNECTIONS, ITEM_BYTES, ROOT, BenchError, data_folder, output_of, version_of
+from . import threads
+from .run import ITEM_BYTES, ROOT, BenchError, data_folder, output_of, version_of
 from .servers import Server, started
 
 COLLECTION_ITEMS = 100
@@ -87,34 +85,8 @@ class MongoDb(Server):
     def measure(self, workload, seconds, warmup=None):
         """Runs a closed loop, and returns a sample. Any failed operation raises an error."""
         operation = self._operation(workload)
-        self._drive(operation, seconds / 4 if warmup is None else warmup)
-        (cpu, _), start = self.usage(), time.monotonic()
-        latencies = self._drive(operation, seconds)
-        elapsed, percentiles = time.monotonic() - start, statistics.quantiles(latencies, n=100, method="inclusive")
-        return {
-            "database": "mongodb",
-            "workload": workload,
-            "operations": len(latencies),
-            "failed": 0,
-            "per_second": len(latencies) / elapsed,
-            "p50_ms": percentiles[49] * 1e3,
-            "p99_ms": percentiles[98] * 1e3,
-            "cpu_us": (self.usage()[0] - cpu) / len(latencies) * 1e6,
-        }
-
-    @staticmethod
-    def _drive(operation, seconds):
-        until = time.monotonic() + seconds
-
-        def work(_):
-            latencies = []
-            while (start := time.monotonic()) < until:
-                operation()
-                latencies.append(time.monotonic() - start)
-            return latencies
-
-        with ThreadPoolExecutor(CONNECTIONS) as pool:
-            return [latency for latencies in pool.map(work, range(CONNECTIONS)) for latency in latencies]
+        threads.run(operation, seconds / 4 if warmup is None else warmup)
+        return threads.measure(self, workload, operation, seconds)
 
     def _operation(self, workload):
         if workload in ("put", "strong-get"):

@@ -24,7 +24,7 @@ ACTIONS = ["CreateTable", "DescribeTable", "DeleteTable"]
 ACTIONS += ["GetItem", "PutItem", "UpdateItem", "BatchGetItem", "BatchWriteItem", "Query", "Scan"]
 POLICY = [
     allow([f"dynamodb:{action}" for action in ACTIONS], "arn:aws:dynamodb:*:*:table/*"),
-    allow("dax:GetItem"),
+    allow(["dax:GetItem", "dax:Define*"]),
 ]
 IDLE_SECONDS_MAX = 1_800
 

@@ -76,7 +76,7 @@ SECTION_ROWS = {
             Row("Size of the directory per byte of data", "put", "directory_per_byte", has_p99=False),
         ],
     ),
-    "cache": ("Cache", [Row("CPU time of a hit", "hit", "cpu_us", "redis")]),
+    "cache": ("Cache", [Row("CPU time of a hit", "hit", "cpu_us", "redis", has_p99=False)]),
 }
 YCSB = {
     "ycsb-a": "A: 50 % reads, 50 % updates",

@@ -14,7 +14,7 @@ from iam import allow, create_role, trust_policy
 
 from . import servers, workers
 from .measuring import log
-from .messages import QUEUE_BATCH, batch_request, create_queue, delete
+from .messages import QUEUE_BATCH, batch_sender, create_queue, delete
 from .run import CONNECTIONS, BenchError, alternate
 from .signed import create_event_user, in_lanes
 
@@ -155,7 +155,7 @@ class DelayedMessages(Node):
 
         async def lane(_, connection, first):
             for _ in range(first, self.waiting // QUEUE_BATCH, CONNECTIONS):
-                await connection.send(batch_request(connection, self.url, DelaySeconds=DELAY_SECONDS_MAX))
+                await batch_sender(connection, self.url, DelaySeconds=DELAY_SECONDS_MAX)()
 
         self.in_lanes("sqs", lane, self.waiting)
         workers.cpu_until_idle(stator)
@@ -166,10 +166,10 @@ class DelayedMessages(Node):
             raise BenchError("the waiting messages would become due, because sending them took too long")
 
         async def send(worker, connection, first):
-            request = batch_request(connection, self.url, DelaySeconds=DELAY_SECONDS)
+            send_batch = batch_sender(connection, self.url, DelaySeconds=DELAY_SECONDS)
             for number in range(first, self.due // QUEUE_BATCH, senders):
                 await asyncio.sleep(start + number * QUEUE_BATCH / DUE_PER_SECOND - time.monotonic())
-                reply = await connection.send(request)
+                reply = await send_batch()
                 worker.tally.acknowledged += [entry["MessageId"] for entry in reply["Successful"]]
 
         async def receive(worker, connection, _):

@@ -1,6 +1,5 @@
 """The workload from which `make release PGO=yes` records its profile: common requests, on one node and on three."""
 
-import socket
 from contextlib import contextmanager
 
 from . import cache, generator, servers
@@ -48,13 +47,9 @@ def run_workloads(run, stator, workloads):
 
 
 def read_from_cache(stator):
-    target = cache.stator_target(stator, cache.keys(ITEMS))
-    with socket.create_connection(("127.0.0.1", target.port), timeout=30) as connection:
-        connection.sendall(target.first())
-        with connection.makefile("rb") as replies:
-            for number in range(CACHE_HITS):
-                connection.sendall(target.requests[number % ITEMS])
-                replies.read(len(target.reply))
+    with cache.dax_reader(stator, cache.keys(ITEMS)) as read:
+        for _ in range(CACHE_HITS):
+            read()
     log(f"  cache hits: {CACHE_HITS:,} operations")
 
 

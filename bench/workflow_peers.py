@@ -4,17 +4,17 @@ Each context manager yields the server, and a function that runs one workflow ov
 """
 
 import asyncio
-import json
 import re
 import shutil
 from contextlib import contextmanager
 from pathlib import Path
 
+import aiohttp
 import cluster as clusters
 
 from . import servers
+from .http_client import Connection
 from .run import ROOT, BenchError, data_folder, output_of, version_of
-from .signed import CONTENT_LENGTH, REPLY_SECONDS_MAX
 
 RESTATE_SETTINGS = """
 base-dir = "{folder}/data"
@@ -31,37 +31,6 @@ bind-port = {ports[0]}
 [admin]
 bind-port = {ports[1]}
 """
-
-
-class Connection:
-    """An HTTP/1.1 connection for JSON, with one request in flight."""
-
-    def __init__(self, streams):
-        self._reader, self._writer = streams
-
-    @classmethod
-    async def open(cls, port):
-        return cls(await asyncio.open_connection("127.0.0.1", port))
-
-    async def call(self, method, path, request=None):
-        body = b"" if request is None else json.dumps(request).encode()
-        lines = [f"{method} {path} HTTP/1.1", "host: 127.0.0.1", f"content-length: {len(body)}"]
-        lines += ["content-type: application/json"] if body else []
-        self._writer.write("\r\n".join([*lines, "", ""]).encode() + body)
-        async with asyncio.timeout(REPLY_SECONDS_MAX):
-            head = await self._reader.readuntil(b"\r\n\r\n")
-            length = CONTENT_LENGTH.search(head)
-            reply = await (self._reader.readexactly(int(length[1])) if length else self._read_chunks())
-        if not head.startswith(b"HTTP/1.1 2"):
-            raise BenchError(f"{method} {path} failed: {head.splitlines()[0]} {reply[:500]}")
-        return json.loads(reply)
-
-    async def _read_chunks(self):
-        body = b""
-        while size := int(await self._reader.readline(), 16):
-            body += (await self._reader.readexactly(size + 2))[:-2]
-        await self._reader.readline()
-        return body
 
 
 def node_program():
@@ -81,11 +50,12 @@ def _install_scripts(folder):
 
 def _succeeds(port, *request):
     async def call():
-        return await (await Connection.open(port)).call(*request)
+        async with Connection(port) as connection:
+            return await connection.request_json(*request)
 
     try:
         return asyncio.run(call())
-    except (BenchError, OSError):
+    except (BenchError, OSError, aiohttp.ClientError):
         return False
 
 
@@ -100,10 +70,10 @@ def temporal(run, steps):
     async def run_workflow(connection, name):
         path = f"/api/v1/namespaces/default/workflows/{name}"
         request = {"workflowType": {"name": "bench"}, "taskQueue": {"name": "bench"}, "input": [steps]}
-        await connection.call("POST", path, request)
+        await connection.request_json("POST", path, request)
         query, events = "waitNewEvent=true&historyEventFilterType=HISTORY_EVENT_FILTER_TYPE_CLOSE_EVENT", None
         while not events:
-            events = (await connection.call("GET", f"{path}/history?{query}")).get("history", {}).get("events")
+            events = (await connection.request_json("GET", f"{path}/history?{query}")).get("history", {}).get("events")
         if events[0]["eventType"] != "EVENT_TYPE_WORKFLOW_EXECUTION_COMPLETED":
             raise BenchError(f"a workflow of Temporal failed: {events[0]}")
 
@@ -126,7 +96,7 @@ def restate(run, steps):
     ingress_port, admin_port, _, service_port = ports = clusters.free_ports(4)
 
     async def run_workflow(connection, name):
-        if (result := await connection.call("POST", f"/bench/{name}/run")) != steps:
+        if (result := await connection.request_json("POST", f"/bench/{name}/run")) != steps:
             raise BenchError(f"a workflow of Restate returned {result}")
 
     with data_folder() as folder:

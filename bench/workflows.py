@@ -12,7 +12,7 @@ from functools import partial
 import web
 from iam import allow, create_role, create_user, trust_policy
 
-from . import servers, workers, workflow_peers
+from . import http_client, servers, workers, workflow_peers
 from .apis import ProcessTree
 from .measuring import log
 from .run import CONNECTIONS, BenchError, alternate
@@ -43,7 +43,7 @@ def _measure(server, workload, work, seconds):
     return workers.measure(tree, workload, work, lanes, seconds)[0]
 
 
-async def _repeat(worker, operation, connection):
+async def _repeat(operation, worker, connection, _number):
     while worker.is_running():
         await operation(connection, uuid.uuid4().hex)
         worker.tally.acknowledged.append(None)
@@ -51,15 +51,9 @@ async def _repeat(worker, operation, connection):
 
 def _peer_round(run, start):
     with start(run, TASKS) as (server, run_workflow):
-
-        async def work(worker):
-            connections = [await workflow_peers.Connection.open(server.ports[0]) for _ in worker.lanes]
-            worker.begin()
-            await asyncio.gather(*(_repeat(worker, run_workflow, connection) for connection in connections))
-            worker.end()
-
+        work = http_client.in_lanes(lambda _: http_client.Connection(server.ports[0]), partial(_repeat, run_workflow))
         for seconds in (WARMUP_SECONDS, TURN_SECONDS):
-            sample = _measure(server, "workflow", lambda worker: asyncio.run(work(worker)), run.seconds(seconds))
+            sample = _measure(server, "workflow", work, run.seconds(seconds))
         run.record(sample)
 
 
@@ -86,7 +80,7 @@ class Node:
         return sum(replica["applied_index"] or 0 for partition in partitions for replica in partition["replicas"])
 
     def measure(self, workload, service, operation, seconds):
-        work = in_lanes(self.user, service, lambda worker, connection, _: _repeat(worker, operation, connection))
+        work = in_lanes(self.user, service, partial(_repeat, operation))
         cpu = self.stator.usage()[0]
         sample = _measure(self.stator, workload, work, seconds)
         return sample | {"server_cpu_us": (self.stator.usage()[0] - cpu) / sample["operations"] * 1e6}

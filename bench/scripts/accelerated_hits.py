@@ -1,9 +1,11 @@
-"""Benchmark of the accelerator's hits, misses and writes, compared with Redis and with HTTP.
+"""Benchmark of the accelerator's hits, misses and writes, compared with the same node's HTTP API.
 
-    bench/scripts/run accelerated_hits [--redis PROGRAM]
+    bench/scripts/run accelerated_hits
 
 The server and the client each have one core. The same epoll loop drives every target, with 64 connections and one
 request at a time on each. The targets take turns, and their median CPU times per request are compared. Values are 1 KB.
+The loop replays prepared bytes, because a Python library cannot keep the node busy. So it is not used for other
+systems: `make bench ONLY=cache` compares with Redis.
 """
 
 import argparse
@@ -14,7 +16,6 @@ import random
 import select
 import socket
 import statistics
-import subprocess
 import tempfile
 import time
 from pathlib import Path
@@ -97,7 +98,7 @@ class Target:
     def __init__(self, name, pid, port, first, requests):
         self.name, self.pid, self.port, self.first, self.requests = name, pid, port, first, requests
         reply = exchange(port, first(), requests[0])
-        assert VALUE_BYTES < len(reply) + len(requests[0]) and reply.startswith((b"\x80", b"HTTP/1.1 200", b"$")), (
+        assert VALUE_BYTES < len(reply) + len(requests[0]) and reply.startswith((b"\x80", b"HTTP/1.1 200")), (
             name,
             reply[:300],
         )
@@ -123,23 +124,6 @@ def load(client, table, items):
     create_table(client, table)
     for first in range(0, items, 25):
         write_batch(client, table, [{"PutRequest": {"Item": item(number)}} for number in range(first, first + 25)])
-
-
-def redis(program, folder):
-    """Starts Redis and loads the same values. Returns its process and port."""
-    (port,) = clusters.free_ports(1)
-    command = [program, "--port", str(port), "--save", "", "--appendonly", "no", "--dir", str(folder)]
-    process = subprocess.Popen(["taskset", "-c", "0", *command], stdout=subprocess.DEVNULL)
-    time.sleep(1)
-    with socket.create_connection(("127.0.0.1", port)) as connection:
-        for number in range(ITEMS):
-            connection.sendall(resp("SET", f"key-{number:08}", "x" * VALUE_BYTES))
-            assert connection.recv(100) == b"+OK\r\n"
-    return process, port
-
-
-def resp(*words):
-    return f"*{len(words)}\r\n".encode() + b"".join(f"${len(word)}\r\n{word}\r\n".encode() for word in words)
 
 
 def signed():
@@ -189,15 +173,8 @@ def compare(targets, options, before_round=lambda: None):
 
 
 def hits(options):
-    with loaded_node("256MiB") as node, contextlib.ExitStack() as ending:
-        targets = gets(*node, "hit", is_strong=True)
-        if options.redis:
-            process, port = redis(options.redis, ending.enter_context(tempfile.TemporaryDirectory()))
-            ending.callback(ending.enter_context(process).kill)
-            targets.append(
-                Target("Redis", process.pid, port, bytes, [resp("GET", f"key-{n:08}") for n in range(ITEMS)])
-            )
-        compare(targets, options)
+    with loaded_node("256MiB") as node:
+        compare(gets(*node, "hit", is_strong=True), options)
 
 
 def misses(options):
@@ -243,7 +220,6 @@ def main():
     parts = {part.__name__: part for part in (hits, misses, writes, memory)}
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--only", choices=parts, nargs="+", default=parts)
-    options.add_argument("--redis", help="path of the Redis server binary")
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--seconds", type=float, default=4)
     options = options.parse_args()
