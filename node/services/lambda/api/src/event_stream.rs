@@ -1,19 +1,18 @@
 //! Encodes the events of InvokeWithResponseStream in AWS's event-stream framing.
 //!
-//! A message is its total length, the length of its headers, a CRC-32 of those eight bytes, the headers, the payload,
-//! and a CRC-32 of all preceding bytes. Numbers are big-endian. <https://smithy.io/2.0/aws/amazon-eventstream.html>
+//! Source: <https://smithy.io/2.0/aws/amazon-eventstream.html>
 
+use aws_smithy_eventstream::frame::write_message_to;
+use aws_smithy_types::event_stream::{Header, HeaderValue, Message};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use serde_json::{Map, Value};
 
 /// The content type of a response that consists of events.
 pub const CONTENT_TYPE: &str = "application/vnd.amazon.eventstream";
 
-/// The size in bytes of a message's two lengths and two checksums.
-const FRAMING_BYTES: usize = 16;
-/// The type code of a header whose value is a string.
-const STRING: u8 = 7;
+/// Room for the headers and checksums, so that a large message does not double its buffer.
+const OVERHEAD_BYTES: usize = 160;
 
 /// Encodes a `PayloadChunk` event. SDKs accept payloads of up to 16 MiB.
 pub fn payload_chunk(payload: &[u8]) -> Bytes {
@@ -51,23 +50,12 @@ pub fn exception(name: &str, content_type: &str, payload: &[u8]) -> Bytes {
     message(&[(":exception-type", name), (":content-type", content_type), (":message-type", "exception")], payload)
 }
 
-fn message(headers: &[(&str, &str)], payload: &[u8]) -> Bytes {
-    let header_bytes: usize = headers.iter().map(|(name, value)| 4 + name.len() + value.len()).sum();
-    let total_bytes = FRAMING_BYTES + header_bytes + payload.len();
-    let mut message = Vec::with_capacity(total_bytes);
-    message.put_u32(total_bytes as u32);
-    message.put_u32(header_bytes as u32);
-    message.put_u32(crc32fast::hash(&message));
-    for (name, value) in headers {
-        message.put_u8(name.len() as u8);
-        message.put_slice(name.as_bytes());
-        message.put_u8(STRING);
-        message.put_u16(value.len() as u16);
-        message.put_slice(value.as_bytes());
-    }
-    message.put_slice(payload);
-    message.put_u32(crc32fast::hash(&message));
-    message.into()
+fn message(headers: &[(&'static str, &str)], payload: &[u8]) -> Bytes {
+    let headers = headers.iter().map(|&(name, value)| Header::new(name, HeaderValue::String(value.to_owned().into())));
+    let mut encoded = Vec::with_capacity(payload.len() + OVERHEAD_BYTES);
+    write_message_to(&Message::new_from_parts(headers.collect(), payload.to_vec()), &mut encoded)
+        .expect("the headers are short constants, and every payload is far below the format's 4 GiB");
+    encoded.into()
 }
 
 #[cfg(test)]
