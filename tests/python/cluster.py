@@ -127,7 +127,8 @@ class Node:
             os.kill(self.process.pid, signal.SIGKILL)
             self.process.wait(READY_SECONDS_MAX)
             if "--ephemeral" in self.arguments:
-                shutil.rmtree(Path(tempfile.gettempdir(), f"stator-dev-{self.process.pid}"), ignore_errors=True)
+                for folder in Path(tempfile.gettempdir()).glob(f"stator-dev-{self.process.pid}-*"):
+                    shutil.rmtree(folder, ignore_errors=True)
 
     def stop(self):
         """Stops the process with SIGTERM and asserts that it exits successfully."""

@@ -1,39 +1,29 @@
 //! A temporary data directory.
 
 use stator_server::error::ServerError;
-use std::{
-    fs::{self, DirBuilder},
-    os::unix::fs::DirBuilderExt,
-    path::{Path, PathBuf},
-    process,
-};
+use std::{fs::Permissions, os::unix::fs::PermissionsExt, process};
+use tempfile::{Builder, TempDir};
 
-/// A directory that only the current user can access. Dropping this value deletes the directory; a killed process
-/// leaves it behind.
-pub struct TemporaryDirectory(PathBuf);
-
-impl TemporaryDirectory {
-    pub fn create(command: &str) -> Result<TemporaryDirectory, ServerError> {
-        let path = std::env::temp_dir().join(format!("stator-{command}-{}", process::id()));
-        // An existing directory was left behind by a killed process that had the same PID.
-        if path.exists() {
-            fs::remove_dir_all(&path).map_err(ServerError::io(format!("cannot remove {}", path.display())))?;
-        }
-        DirBuilder::new()
-            .mode(0o700)
-            .create(&path)
-            .map_err(ServerError::io(format!("cannot create {}", path.display())))?;
-        Ok(TemporaryDirectory(path))
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
+/// Creates `stator-COMMAND-PID-RANDOM`, which only the current user can access. Dropping the result deletes the
+/// directory; a killed process leaves it behind.
+pub fn directory(command: &str) -> Result<TempDir, ServerError> {
+    Builder::new()
+        .prefix(&format!("stator-{command}-{}-", process::id()))
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .map_err(ServerError::io("cannot create a temporary directory".to_owned()))
 }
 
-impl Drop for TemporaryDirectory {
-    fn drop(&mut self) {
-        // Ignore errors: the system's cleanup of temporary files removes any leftovers.
-        let _ = fs::remove_dir_all(&self.0);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn temporary_directory_is_private_and_is_deleted_when_dropped() {
+        let directory = directory("test").expect("create a temporary directory");
+        let path = directory.path().to_owned();
+        assert_eq!(path.metadata().expect("read the mode").permissions().mode() & 0o777, 0o700);
+        drop(directory);
+        assert!(!path.exists());
     }
 }

@@ -30,11 +30,11 @@ use faults::Faults;
 use futures::future::{join_all, try_join_all};
 use stator_admin::KeyPair;
 use stator_admin_common::text;
-use stator_cli_common::{output, temporary::TemporaryDirectory};
+use stator_cli_common::{output, temporary};
 use stator_environment::Environment;
 use stator_links::Links;
 use stator_server::{access_key::aws_env_commands, error::ServerError, shutdown::Signals};
-use std::{cell::RefCell, fs, net::SocketAddr, process::ExitCode, time::Duration};
+use std::{cell::RefCell, fs, net::SocketAddr, path::Path, process::ExitCode, time::Duration};
 use terminal::{Keys, Terminal};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
@@ -77,9 +77,9 @@ pub struct DemoArgs {
 /// Runs the demo until the user quits. The exit code is a failure if the final check finds a problem.
 pub async fn run(arguments: DemoArgs) -> Result<ExitCode, ServerError> {
     let mut signals = Signals::listen()?;
-    let folder = TemporaryDirectory::create("demo")?;
+    let folder = temporary::directory("demo")?;
     let findings = tokio::select! {
-        findings = Box::pin(run_demo(&arguments, &folder)) => findings?,
+        findings = Box::pin(run_demo(&arguments, folder.path())) => findings?,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
     output::line(&if arguments.json { json::findings(&findings) } else { findings.to_string() });
@@ -90,10 +90,10 @@ pub async fn run(arguments: DemoArgs) -> Result<ExitCode, ServerError> {
 }
 
 /// Runs the demo. Dropping the future at any point kills the nodes and restores the terminal.
-async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<Findings, ServerError> {
+async fn run_demo(arguments: &DemoArgs, folder: &Path) -> Result<Findings, ServerError> {
     let random = Environment::system().random;
     let shared = SharedResources {
-        folder: folder.path(),
+        folder,
         key: KeyPair::generate(&*random),
         links: Links::new(random.next_u64()),
         address_seed: random.next_u64(),
@@ -115,7 +115,7 @@ async fn run_demo(arguments: &DemoArgs, folder: &TemporaryDirectory) -> Result<F
     if let [_, away] = &*clusters {
         regions::link(home, away).await?;
     }
-    let access = folder.path().join("access");
+    let access = folder.join("access");
     let lines = aws_env_commands(&home.nodes[0].url, home.region, &shared.key.id, &shared.key.secret.0);
     fs::write(&access, lines + "\n").map_err(ServerError::io(format!("cannot write {}", access.display())))?;
 

@@ -215,7 +215,7 @@ mod tests {
             let url = format!("http://{host}:65535/console/#token={}", "0".repeat(32));
             let mut board = Board::new(
                 super::super::REGIONS.into_iter().take(regions),
-                "/tmp/stator-demo-1234567/access".to_owned(),
+                "/tmp/stator-demo-1234567-a1B2c3/access".to_owned(),
                 url.clone(),
             );
             let added = (0..super::super::ADDED_NODES_MAX).map(|_| Node { replicas: 12, leads: 4, ..Node::default() });

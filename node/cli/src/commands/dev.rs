@@ -1,6 +1,6 @@
 //! `stator dev`: one node on one machine, for development.
 
-use super::{serving_runtime, temporary::TemporaryDirectory};
+use super::{serving_runtime, temporary};
 use crate::output;
 use stator_format::CLUSTER_FORMAT;
 use stator_gateway::Authentication;
@@ -35,7 +35,7 @@ pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
             )));
         }
     }
-    let temporary = settings.ephemeral.then(|| TemporaryDirectory::create("dev")).transpose()?;
+    let temporary = settings.ephemeral.then(|| temporary::directory("dev")).transpose()?;
     let data = match &temporary {
         Some(temporary) => temporary.path().to_owned(),
         None => data_directory(settings.data)?,
