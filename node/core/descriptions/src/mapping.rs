@@ -31,9 +31,7 @@ impl FromStr for MappingId {
     type Err = MappingIdError;
 
     fn from_str(text: &str) -> Result<MappingId, MappingIdError> {
-        let digits: String = text.chars().filter(|character| *character != '-').collect();
-        let id = u128::from_str_radix(&digits, 16).map(MappingId).map_err(|_| MappingIdError)?;
-        if id.to_string() == text.to_ascii_lowercase() { Ok(id) } else { Err(MappingIdError) }
+        Uuid::parse(text).map(|id| MappingId(id.0)).ok_or(MappingIdError)
     }
 }
 

@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use uuid::{Builder, fmt::Hyphenated};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident) => {
@@ -64,28 +65,26 @@ impl fmt::Display for RegionId {
 pub struct Uuid(pub u128);
 
 impl Uuid {
-    /// Creates a version 4 UUID from random bits.
+    /// Creates a version 4 UUID from random bits. The caller supplies them, so that the simulation can replay it.
     pub fn random(bits: u128) -> Uuid {
-        Uuid::of_version(bits, 4)
+        Uuid(Builder::from_random_bytes(bits.to_be_bytes()).as_uuid().as_u128())
     }
 
     /// Creates a version 8 UUID from the bits of a hash.
     pub fn hashed(bits: u128) -> Uuid {
-        Uuid::of_version(bits, 8)
+        Uuid(Builder::from_custom_bytes(bits.to_be_bytes()).as_uuid().as_u128())
     }
 
-    fn of_version(bits: u128, version: u128) -> Uuid {
-        const VERSION: u128 = 0xf << 76;
-        const VARIANT: u128 = 0b11 << 62;
-        Uuid(bits & !VERSION & !VARIANT | version << 76 | 0b10 << 62)
+    /// Parses the displayed form, in upper or lower case.
+    pub fn parse(text: &str) -> Option<Uuid> {
+        // The length excludes the other forms: with braces, as a URN, and without hyphens.
+        uuid::Uuid::try_parse(text).ok().filter(|_| text.len() == Hyphenated::LENGTH).map(|id| Uuid(id.as_u128()))
     }
 }
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let part = |from: u32, digits: u32| self.0 >> (4 * from) & ((1 << (4 * digits)) - 1);
-        let (a, b, c, d, e) = (part(24, 8), part(20, 4), part(16, 4), part(12, 4), part(0, 12));
-        write!(f, "{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
+        uuid::Uuid::from_u128(self.0).fmt(f)
     }
 }
 
@@ -114,5 +113,14 @@ mod tests {
         assert_eq!(Uuid(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef).to_string(), "01234567-89ab-cdef-0123-456789abcdef");
         assert_eq!(Uuid::random(u128::MAX).to_string(), "ffffffff-ffff-4fff-bfff-ffffffffffff");
         assert_eq!(Uuid::hashed(0).to_string(), "00000000-0000-8000-8000-000000000000");
+    }
+
+    #[test]
+    fn uuid_parses_only_in_hyphenated_format() {
+        let (id, text) = (Uuid(0xab), Uuid(0xab).to_string());
+        assert_eq!([Uuid::parse(&text), Uuid::parse(&text.to_uppercase())], [Some(id); 2]);
+        for other in [text.replace('-', ""), format!("{{{text}}}"), format!("urn:uuid:{text}"), "é".repeat(18)] {
+            assert_eq!(Uuid::parse(&other), None, "{other}");
+        }
     }
 }

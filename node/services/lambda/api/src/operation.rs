@@ -136,9 +136,7 @@ pub fn read_function(request: &HttpRequest<'_>) -> Result<FunctionReference, Lam
 }
 
 fn parse_revision(text: &str) -> Option<u128> {
-    let digits = text.replace('-', "");
-    // `from_str_radix` alone would accept a leading `+`.
-    u128::from_str_radix(&digits, 16).ok().filter(|_| !digits.starts_with('+'))
+    Uuid::parse(text).map(|id| id.0)
 }
 
 /// Formats a stored revision as a `RevisionId`, which is a UUID.

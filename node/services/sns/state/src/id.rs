@@ -16,7 +16,7 @@ impl Id {
 
     /// Parses a UUID in lower case.
     pub fn parse(text: &str) -> Option<Id> {
-        let id = Id(u128::from_str_radix(&text.replace('-', ""), 16).ok()?);
+        let id = Id(Uuid::parse(text)?.0);
         (id.to_string() == text).then_some(id)
     }
 
