@@ -4,7 +4,6 @@ use crate::EncryptionError;
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Salt},
-    rand::{SecureRandom, SystemRandom},
 };
 use std::fmt;
 use zeroize::Zeroizing;
@@ -97,5 +96,5 @@ fn nonce() -> Nonce {
 }
 
 pub(crate) fn fill_random(bytes: &mut [u8]) {
-    SystemRandom::new().fill(bytes).expect("the operating system should provide random bytes");
+    getrandom::fill(bytes).expect("the operating system should provide random bytes");
 }
