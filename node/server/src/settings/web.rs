@@ -5,7 +5,7 @@ use crate::error::ServerError;
 use clap::Args;
 use http::Uri;
 use stator_admin_common::Size;
-use stator_api_gateway_listener::{HostPattern, Range, websocket::SocketLimits};
+use stator_api_gateway_listener::{HostPattern, IpNet, websocket::SocketLimits};
 use stator_gateway::{PublicEndpoint, Tls, TlsSettings};
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -40,7 +40,7 @@ pub struct WebSettings {
     /// Addresses or ranges of the proxies whose X-Forwarded-For and X-Forwarded-Proto are believed [default: none]
     #[arg(long, env = "STATOR_WEB_TRUSTED_PROXIES", value_name = "RANGE", help_heading = HEADING)]
     #[arg(value_delimiter = ',', value_parser = range)]
-    pub web_trusted_proxies: Vec<Range>,
+    pub web_trusted_proxies: Vec<IpNet>,
     /// Maximum number of public connections, and of connections to upstream hosts
     #[arg(long, env = "STATOR_WEB_CONNECTIONS_MAX", default_value = "4096", value_name = "COUNT")]
     #[arg(help_heading = HEADING, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
@@ -120,7 +120,7 @@ fn message_size(text: &str) -> Result<usize, String> {
     }
 }
 
-fn range(text: &str) -> Result<Range, &'static str> {
+fn range(text: &str) -> Result<IpNet, &'static str> {
     match text.parse::<HostPattern>() {
         Ok(HostPattern::Range(range)) => Ok(range),
         _ => Err("use an address, or a range such as 10.0.0.0/8"),

@@ -4,9 +4,11 @@ use super::Entry;
 use crate::{
     PolicyError,
     key::{Global, Key},
+    parse_network,
     pattern::{Budget, Pattern, is_complete_arn},
     template::{OPENING, Template},
 };
+use ipnet::IpNet;
 use stator_item::Number;
 use std::{borrow::Cow, cmp::Ordering, net::IpAddr};
 use time::{Date, OffsetDateTime, format_description::well_known::Iso8601};
@@ -61,8 +63,7 @@ pub(super) enum PolicyValues {
     /// Times in milliseconds since the Unix epoch.
     Dates(Relation, Vec<i128>),
     Flags(Vec<bool>),
-    /// CIDR blocks: an address and its prefix length in bits.
-    Networks(Vec<(IpAddr, u32)>),
+    Networks(Vec<IpNet>),
     /// Base64 text without padding.
     Binaries(Vec<String>),
     /// `true` matches an absent key, and `false` a present one.
@@ -89,7 +90,7 @@ impl PolicyValues {
             }
             Comparison::Date(relation) => PolicyValues::Dates(relation, read_each(entry, read_date)?),
             Comparison::Flag => PolicyValues::Flags(read_each(entry, read_flag)?),
-            Comparison::Network => PolicyValues::Networks(read_each(entry, read_network)?),
+            Comparison::Network => PolicyValues::Networks(read_each(entry, parse_network)?),
             Comparison::Binary => PolicyValues::Binaries(read_each(entry, read_base64)?),
             Comparison::Null => PolicyValues::Null(read_each(entry, read_flag)?),
         })
@@ -125,9 +126,9 @@ impl PolicyValues {
                 read_date(actual).is_some_and(|actual| dates.iter().any(|date| relation.holds(actual.cmp(date))))
             }
             PolicyValues::Flags(flags) => read_flag(actual).is_some_and(|actual| flags.contains(&actual)),
-            PolicyValues::Networks(networks) => actual
-                .parse::<IpAddr>()
-                .is_ok_and(|actual| networks.iter().any(|(network, bits)| is_within(*network, *bits, actual))),
+            PolicyValues::Networks(networks) => {
+                actual.parse::<IpAddr>().is_ok_and(|actual| networks.iter().any(|network| network.contains(&actual)))
+            }
             PolicyValues::Binaries(values) => values.iter().any(|value| value == actual.trim_end_matches('=')),
             PolicyValues::Null(flags) => flags.contains(&false),
         }
@@ -150,16 +151,6 @@ fn read_flag(text: &str) -> Option<bool> {
     [true, false].into_iter().find(|flag| text.eq_ignore_ascii_case(if *flag { "true" } else { "false" }))
 }
 
-fn read_network(text: &str) -> Option<(IpAddr, u32)> {
-    let (address, bits) = match text.split_once('/') {
-        Some((address, bits)) => (address.parse::<IpAddr>().ok()?, Some(bits.parse().ok()?)),
-        None => (text.parse().ok()?, None),
-    };
-    let bits_max = if address.is_ipv4() { 32 } else { 128 };
-    let bits = bits.unwrap_or(bits_max);
-    (bits <= bits_max).then_some((address, bits))
-}
-
 fn read_base64(text: &str) -> Option<String> {
     let digits = text.trim_end_matches('=');
     digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/')).then(|| digits.to_owned())
@@ -178,13 +169,4 @@ fn read_date(text: &str) -> Option<i128> {
     let day = || Date::parse(text, &Iso8601::DEFAULT).ok().map(|day| day.midnight().assume_utc());
     let at_utc = |timestamp: OffsetDateTime| timestamp.unix_timestamp_nanos() / 1_000_000;
     read_seconds(text).or_else(|| timestamp().or_else(day).map(at_utc))
-}
-
-fn is_within(network: IpAddr, bits: u32, address: IpAddr) -> bool {
-    let differing = match (network, address) {
-        (IpAddr::V4(network), IpAddr::V4(address)) => (network.to_bits() ^ address.to_bits()).leading_zeros(),
-        (IpAddr::V6(network), IpAddr::V6(address)) => (network.to_bits() ^ address.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    differing >= bits
 }

@@ -29,6 +29,6 @@ pub use dialer::Dialer;
 pub use request::{Handler, Request};
 pub use sandbox::SandboxServer;
 pub use server::{Server, Settings};
-pub use stator_sns_api::hosts::{AllowedHosts, HostPattern, Range};
+pub use stator_sns_api::hosts::{AllowedHosts, HostPattern, IpNet};
 pub use tls::TlsSelector;
 pub use upstream::{Upstream, UpstreamError, UpstreamSettings, VirtualHost};

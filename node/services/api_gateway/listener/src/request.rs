@@ -1,7 +1,7 @@
 //! The request that a [`Handler`] receives.
 
 use crate::{
-    Body, BodyError, Budget, Range,
+    Body, BodyError, Budget, IpNet,
     body::{PolledFrame, TimedBody},
     connections::Connection,
     websocket::Handshake,
@@ -80,8 +80,8 @@ impl Request {
 ///
 /// Each proxy appends its peer, so the client is the last entry that is not a trusted proxy. If that entry is malformed
 /// the result is `None`, because the proxy's own address might pass a resource policy.
-fn source(headers: &HeaderMap, peer: IpAddr, proxies: &[Range]) -> Option<(IpAddr, Option<bool>)> {
-    let is_trusted = |address: IpAddr| proxies.iter().any(|range| range.contains(address));
+fn source(headers: &HeaderMap, peer: IpAddr, proxies: &[IpNet]) -> Option<(IpAddr, Option<bool>)> {
+    let is_trusted = |address: IpAddr| proxies.iter().any(|range| range.contains(&address));
     if !is_trusted(peer) {
         return Some((peer, None));
     }

@@ -1,7 +1,7 @@
 //! Accepts public connections and serves HTTP on them.
 
 use crate::{
-    Budget, Handler, Range, TlsSelector,
+    Budget, Handler, IpNet, TlsSelector,
     connections::{Activity, Connection, ConnectionTable, InFlight},
     header_names::{HeadBuffer, RecordingReader},
     metrics::Metrics,
@@ -53,7 +53,7 @@ pub struct Settings {
     /// Enables HTTPS and HTTP/2.
     pub tls: Option<Arc<dyn TlsSelector>>,
     /// The peers whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are believed.
-    pub trusted_proxies: Vec<Range>,
+    pub trusted_proxies: Vec<IpNet>,
     /// The limit on connections. Each concurrent HTTP/2 stream after the first counts as one.
     pub connections_max: usize,
     /// The size of the [`Budget`].

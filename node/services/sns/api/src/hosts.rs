@@ -4,40 +4,35 @@
 //! node's own network, such as a cloud's metadata service.
 
 use crate::webhook_url::{WebhookUrl, is_host_name};
+pub use ipnet::IpNet;
+use stator_policy::parse_network;
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     str::FromStr,
 };
 
 /// The ranges that are not reachable on the internet, from IANA's registries of special-purpose addresses.
-const SPECIAL_RANGES: [Range; 16] = [
-    Range::v4([0, 0, 0, 0], 8),
-    Range::v4([10, 0, 0, 0], 8),
-    Range::v4([100, 64, 0, 0], 10),
-    Range::v4([127, 0, 0, 0], 8),
-    Range::v4([169, 254, 0, 0], 16),
-    Range::v4([172, 16, 0, 0], 12),
-    Range::v4([192, 0, 0, 0], 24),
-    Range::v4([192, 0, 2, 0], 24),
-    Range::v4([192, 168, 0, 0], 16),
-    Range::v4([198, 18, 0, 0], 15),
-    Range::v4([198, 51, 100, 0], 24),
-    Range::v4([203, 0, 113, 0], 24),
-    Range::v4([224, 0, 0, 0], 3),
-    Range::v6([0x2001, 0], 23),
-    Range::v6([0x2001, 0xdb8], 32),
+const SPECIAL_RANGES: [IpNet; 16] = [
+    v4([0, 0, 0, 0], 8),
+    v4([10, 0, 0, 0], 8),
+    v4([100, 64, 0, 0], 10),
+    v4([127, 0, 0, 0], 8),
+    v4([169, 254, 0, 0], 16),
+    v4([172, 16, 0, 0], 12),
+    v4([192, 0, 0, 0], 24),
+    v4([192, 0, 2, 0], 24),
+    v4([192, 168, 0, 0], 16),
+    v4([198, 18, 0, 0], 15),
+    v4([198, 51, 100, 0], 24),
+    v4([203, 0, 113, 0], 24),
+    v4([224, 0, 0, 0], 3),
+    v6([0x2001, 0], 23),
+    v6([0x2001, 0xdb8], 32),
     // 6to4, whose addresses contain any IPv4 address.
-    Range::v6([0x2002, 0], 16),
+    v6([0x2002, 0], 16),
 ];
 /// Global unicast. All other IPv6 addresses are local, or translate to IPv4.
-const GLOBAL_V6: Range = Range::v6([0x2000, 0], 3);
-
-/// A range of addresses in CIDR notation.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Range {
-    first: IpAddr,
-    prefix_bits: u32,
-}
+const GLOBAL_V6: IpNet = v6([0x2000, 0], 3);
 
 /// One entry of the operator's list.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,31 +42,19 @@ pub enum HostPattern {
     /// All names with this ending: `.example.com` for `*.example.com`, and the empty string for `*`.
     Suffix(String),
     /// An address or a range. It allows URLs with such an address, and allows listed names to resolve to one.
-    Range(Range),
+    Range(IpNet),
 }
 
 /// The operator's list. The empty list allows nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AllowedHosts(pub Vec<HostPattern>);
 
-impl Range {
-    const fn v4([a, b, c, d]: [u8; 4], prefix_bits: u32) -> Range {
-        Range { first: IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix_bits }
-    }
+const fn v4([a, b, c, d]: [u8; 4], prefix_bits: u8) -> IpNet {
+    IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix_bits)
+}
 
-    const fn v6([a, b]: [u16; 2], prefix_bits: u32) -> Range {
-        Range { first: IpAddr::V6(Ipv6Addr::new(a, b, 0, 0, 0, 0, 0, 0)), prefix_bits }
-    }
-
-    /// Returns whether the range has this address. An IPv4-mapped address counts as IPv6.
-    pub fn contains(self, address: IpAddr) -> bool {
-        let common_bits = match (self.first, address) {
-            (IpAddr::V4(first), IpAddr::V4(address)) => (first.to_bits() ^ address.to_bits()).leading_zeros(),
-            (IpAddr::V6(first), IpAddr::V6(address)) => (first.to_bits() ^ address.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        common_bits >= self.prefix_bits
-    }
+const fn v6([a, b]: [u16; 2], prefix_bits: u8) -> IpNet {
+    IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(a, b, 0, 0, 0, 0, 0, 0)), prefix_bits)
 }
 
 impl FromStr for HostPattern {
@@ -79,11 +62,8 @@ impl FromStr for HostPattern {
 
     fn from_str(text: &str) -> Result<HostPattern, &'static str> {
         const FORMS: &str = "use a host name, *.DOMAIN, *, an address or a range like 10.0.0.0/8, without a port";
-        let (start, bits) = text.split_once('/').map_or((text, None), |(start, bits)| (start, Some(bits)));
-        if let Ok(first) = start.parse::<IpAddr>() {
-            let bits_max = if first.is_ipv4() { 32 } else { 128 };
-            let prefix_bits = bits.map_or(Ok(bits_max), str::parse).ok().filter(|bits| *bits <= bits_max);
-            return Ok(HostPattern::Range(Range { first, prefix_bits: prefix_bits.ok_or(FORMS)? }));
+        if let Some(range) = parse_network(text) {
+            return Ok(HostPattern::Range(range));
         }
         let text = text.to_ascii_lowercase();
         match text.strip_prefix('*') {
@@ -120,13 +100,13 @@ impl AllowedHosts {
     /// Returns whether a listed host may resolve to this address: it must be public, or be listed itself.
     pub fn allows_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        let is_special = SPECIAL_RANGES.iter().any(|range| range.contains(address));
-        !is_special && (address.is_ipv4() || GLOBAL_V6.contains(address)) || self.lists(address)
+        let is_special = SPECIAL_RANGES.iter().any(|range| range.contains(&address));
+        !is_special && (address.is_ipv4() || GLOBAL_V6.contains(&address)) || self.lists(address)
     }
 
     fn lists(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        self.0.iter().any(|pattern| matches!(pattern, HostPattern::Range(range) if range.contains(address)))
+        self.0.iter().any(|pattern| matches!(pattern, HostPattern::Range(range) if range.contains(&address)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Budget, FilterError};
 use core::net::IpAddr;
+use ipnet::IpNet;
 use serde_json::Value;
 use std::cmp::Ordering;
 
@@ -14,7 +15,7 @@ pub(super) enum Operator {
     Text(Text),
     /// Matches a number that satisfies all the comparisons.
     Numeric(Vec<(Comparison, f64)>),
-    Cidr(Cidr),
+    Cidr(IpNet),
     /// Matches a value that none of these operators matches.
     AnythingBut(Vec<Operator>),
 }
@@ -46,14 +47,6 @@ pub(super) enum Comparison {
     GreaterOrEqual,
 }
 
-/// An IP address range in CIDR notation.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Cidr {
-    bits: u128,
-    prefix_bits: u32,
-    is_v6: bool,
-}
-
 impl Operator {
     pub fn parse(value: &Value) -> Result<Operator, FilterError> {
         match value {
@@ -64,7 +57,9 @@ impl Operator {
                 match name {
                     "exists" => operand.as_bool().map(Operator::Exists).ok_or(FilterError),
                     "numeric" => numeric(operand),
-                    "cidr" => Cidr::parse(operand.as_str().ok_or(FilterError)?).map(Operator::Cidr),
+                    "cidr" => {
+                        operand.as_str().and_then(|text| text.parse().ok()).map(Operator::Cidr).ok_or(FilterError)
+                    }
                     "anything-but" => anything_but(operand),
                     _ => Text::parse(name, operand).map(Operator::Text),
                 }
@@ -93,7 +88,10 @@ impl Operator {
             (Operator::Numeric(expected), Some(value)) => value.as_f64().is_some_and(|number| {
                 expected.iter().all(|(comparison, bound)| comparison.matches(number.partial_cmp(bound)))
             }),
-            (Operator::Cidr(expected), Some(value)) => value.as_str().is_some_and(|text| expected.matches(text)),
+            (Operator::Cidr(range), Some(value)) => value
+                .as_str()
+                .and_then(|text| text.parse::<IpAddr>().ok())
+                .is_some_and(|address| range.contains(&address)),
             (Operator::AnythingBut(excluded), Some(value)) => {
                 !excluded.iter().any(|operator| operator.matches(Some(value), budget))
             }
@@ -287,32 +285,4 @@ fn matches_wildcard(parts: &[WildcardPart], text: &str) -> bool {
         }
     }
     anywhere || rest.is_empty()
-}
-
-impl Cidr {
-    fn parse(text: &str) -> Result<Cidr, FilterError> {
-        let (address, prefix_bits) = text.split_once('/').ok_or(FilterError)?;
-        let (bits, width) = bits_of(address).ok_or(FilterError)?;
-        let prefix_bits: u32 = prefix_bits.parse().map_err(|_| FilterError)?;
-        if prefix_bits > width {
-            return Err(FilterError);
-        }
-        Ok(Cidr { bits, prefix_bits: 128 - width + prefix_bits, is_v6: width == 128 })
-    }
-
-    fn matches(&self, text: &str) -> bool {
-        let Some((bits, width)) = bits_of(text) else { return false };
-        // For a prefix length of 0, the shift by 128 bits overflows. Use 0 as the result, because such a prefix matches
-        // every address.
-        let differ = (bits ^ self.bits).checked_shr(128 - self.prefix_bits).unwrap_or(0);
-        (width == 128) == self.is_v6 && differ == 0
-    }
-}
-
-/// Parses an IP address into its bits and their number, which is 32 or 128.
-fn bits_of(address: &str) -> Option<(u128, u32)> {
-    match address.parse().ok()? {
-        IpAddr::V4(v4) => Some((u128::from(v4.to_bits()), 32)),
-        IpAddr::V6(v6) => Some((v6.to_bits(), 128)),
-    }
 }
