@@ -22,5 +22,6 @@ pub mod sigv4;
 pub mod tags;
 #[cfg(test)]
 mod tests;
+pub mod wildcard;
 
 pub use error::{Error, ErrorResponse, Spelling};

@@ -4,6 +4,7 @@ use super::{Budget, FilterError};
 use core::net::IpAddr;
 use ipnet::IpNet;
 use serde_json::Value;
+use stator_aws::wildcard;
 use std::cmp::Ordering;
 
 /// One element of a pattern's list of allowed values. Operators match only leaf values, never objects.
@@ -28,14 +29,8 @@ pub(super) enum Text {
     PrefixAnyCase(String),
     SuffixAnyCase(String),
     EqualsAnyCase(String),
-    Wildcard(Vec<WildcardPart>),
-}
-
-/// A part of a wildcard pattern: literal text or `*`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum WildcardPart {
-    Literal(String),
-    Any,
+    /// The literal parts around the wildcards.
+    Wildcard(Vec<String>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -202,7 +197,7 @@ impl Text {
                 "prefix" => Ok(Text::Prefix(text.clone())),
                 "suffix" => Ok(Text::Suffix(text.clone())),
                 "equals-ignore-case" => Ok(Text::EqualsAnyCase(lower_case(text).collect())),
-                "wildcard" => wildcard(text).map(Text::Wildcard),
+                "wildcard" => parse_wildcard(text).map(Text::Wildcard),
                 _ => Err(FilterError),
             };
         }
@@ -221,7 +216,7 @@ impl Text {
             Text::PrefixAnyCase(prefix) => starts_with(lower_case(text), prefix.chars()),
             Text::SuffixAnyCase(suffix) => starts_with(lower_case(text).rev(), suffix.chars().rev()),
             Text::EqualsAnyCase(expected) => lower_case(text).eq(expected.chars()),
-            Text::Wildcard(parts) => matches_wildcard(parts, text),
+            Text::Wildcard(parts) => wildcard::matches(parts.iter(), text),
         }
     }
 }
@@ -235,54 +230,11 @@ fn starts_with(mut text: impl Iterator<Item = char>, mut prefix: impl Iterator<I
     prefix.all(|expected| text.next() == Some(expected))
 }
 
-/// Parses a wildcard pattern. `*` matches any characters, and `\*` and `\\` are escapes. Consecutive stars are
-/// rejected, as on AWS.
-fn wildcard(text: &str) -> Result<Vec<WildcardPart>, FilterError> {
-    let (mut parts, mut literal) = (Vec::new(), String::new());
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => match characters.next() {
-                Some(escaped @ ('*' | '\\')) => literal.push(escaped),
-                _ => return Err(FilterError),
-            },
-            '*' => {
-                if !literal.is_empty() {
-                    parts.push(WildcardPart::Literal(std::mem::take(&mut literal)));
-                }
-                if parts.last() == Some(&WildcardPart::Any) {
-                    return Err(FilterError);
-                }
-                parts.push(WildcardPart::Any);
-            }
-            other => literal.push(other),
-        }
+/// Consecutive stars are rejected, as on AWS.
+fn parse_wildcard(text: &str) -> Result<Vec<String>, FilterError> {
+    let parts = wildcard::parse(text).ok_or(FilterError)?;
+    match &*parts {
+        [_, middle @ .., _] if middle.iter().any(String::is_empty) => Err(FilterError),
+        _ => Ok(parts),
     }
-    if !literal.is_empty() || parts.is_empty() {
-        parts.push(WildcardPart::Literal(literal));
-    }
-    Ok(parts)
-}
-
-/// Matches a wildcard pattern without backtracking. Each literal matches at its first occurrence, except that a final
-/// literal must match at the end.
-fn matches_wildcard(parts: &[WildcardPart], text: &str) -> bool {
-    let (mut rest, mut anywhere) = (text, false);
-    for (index, part) in parts.iter().enumerate() {
-        match part {
-            WildcardPart::Any => anywhere = true,
-            WildcardPart::Literal(literal) => {
-                let is_last = index + 1 == parts.len();
-                let found = match (anywhere, is_last) {
-                    (true, true) => return rest.ends_with(literal.as_str()),
-                    (true, false) => rest.find(literal.as_str()),
-                    (false, _) => rest.starts_with(literal.as_str()).then_some(0),
-                };
-                let Some(found) = found else { return false };
-                rest = &rest[found + literal.len()..];
-                anywhere = false;
-            }
-        }
-    }
-    anywhere || rest.is_empty()
 }

@@ -2,6 +2,7 @@
 
 use super::{PatternError, terms::unquote};
 use serde_json::Value;
+use stator_aws::wildcard;
 
 /// The maximum nesting depth of parentheses.
 const DEPTH_MAX: usize = 32;
@@ -146,20 +147,9 @@ impl Literal {
     }
 }
 
-/// Returns whether `text` matches `pattern`, in which `*` stands for any number of characters. It does not backtrack.
+/// Returns whether `text` matches `pattern`, in which `*` stands for any number of characters. It has no escapes.
 fn matches_wildcard(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let first = parts.next().unwrap_or_default();
-    let Some(mut rest) = text.strip_prefix(first) else { return false };
-    let mut parts: Vec<&str> = parts.collect();
-    let Some(last) = parts.pop() else { return rest.is_empty() };
-    for part in parts {
-        match rest.find(part) {
-            Some(at) => rest = &rest[at + part.len()..],
-            None => return false,
-        }
-    }
-    rest.ends_with(last)
+    wildcard::matches(pattern.split('*'), text)
 }
 
 struct Parser<'t> {

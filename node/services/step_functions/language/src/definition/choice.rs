@@ -1,5 +1,6 @@
 //! The conditions of Choice rules.
 
+use stator_aws::wildcard;
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 
 use serde_json::Value;
@@ -169,22 +170,10 @@ fn data_test(
         }
         Operator::Matches => {
             let expected = "a string in which each backslash is followed by * or by a backslash";
-            Test::Matches(parser.expect(name, expected, operand.as_str().and_then(pattern_parts))?)
+            Test::Matches(parser.expect(name, expected, operand.as_str().and_then(wildcard::parse))?)
         }
         Operator::HasType(it) => Test::HasType(it, parser.expect(name, "true or false", operand.as_bool())?),
         Operator::IsPresent => Test::IsPresent(parser.expect(name, "true or false", operand.as_bool())?),
     };
     Some((Condition::Data(field, test), format!("{} {name} {operand}", variable.as_str()?)))
-}
-
-fn pattern_parts(pattern: &str) -> Option<Vec<String>> {
-    let (mut parts, mut characters) = (vec![String::new()], pattern.chars());
-    while let Some(character) = characters.next() {
-        match character {
-            '*' => parts.push(String::new()),
-            '\\' => parts.last_mut()?.push(characters.next().filter(|next| matches!(next, '*' | '\\'))?),
-            _ => parts.last_mut()?.push(character),
-        }
-    }
-    Some(parts)
 }

@@ -1,5 +1,6 @@
 //! The evaluation of Choice rules.
 
+use stator_aws::wildcard;
 use std::{borrow::Cow, cmp::Ordering};
 
 use serde_json::Value;
@@ -46,7 +47,7 @@ fn passes(evaluator: &Evaluator<'_>, variable: &Field, test: &Test, input: &Json
     Ok(match test {
         Test::IsPresent(expected) => *expected,
         Test::HasType(value_type, expected) => value_type.includes(&value) == *expected,
-        Test::Matches(parts) => value.as_str().is_some_and(|text| matches(parts, text)),
+        Test::Matches(parts) => value.as_str().is_some_and(|text| wildcard::matches(parts.iter(), text)),
         Test::Compare(value_type, orders, operand) => {
             let operand = match operand {
                 Operand::Constant(constant) => Cow::Borrowed(constant),
@@ -66,11 +67,4 @@ fn compare(value_type: ValueType, left: &Value, right: &Value) -> Option<Orderin
         ValueType::String => left.as_str()?.cmp(right.as_str()?),
         ValueType::Timestamp => timestamp::parse(left.as_str()?)?.cmp(&timestamp::parse(right.as_str()?)?),
     })
-}
-
-/// Matches literal parts with a wildcard between each two. Taking the first occurrence of each part takes linear time.
-fn matches(parts: &[String], text: &str) -> bool {
-    let [first, middle @ .., last] = parts else { return parts == [text] };
-    let rest = text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
-    rest.and_then(|rest| middle.iter().try_fold(rest, |rest, part| Some(rest.split_once(part.as_str())?.1))).is_some()
 }
