@@ -23,6 +23,8 @@ pub enum Command {
     Quit,
 }
 
+const HEALED_FOR_CHECK: &str = "the demo healed the remaining faults to check the orders";
+
 impl Command {
     pub fn of_key(key: u8) -> Option<Command> {
         match key {
@@ -50,15 +52,15 @@ impl Command {
             Command::AddNode => faults.add_node(board),
             Command::HealNode(id) => faults.heal_node(board, id),
             Command::HealLink => faults.heal_link(board),
-            Command::HealAll => faults.heal_all(board),
-            Command::Finish => faults.heal_all(board).map(|()| board.close()),
+            Command::HealAll => faults.heal_all(board, "you healed all faults"),
+            Command::Finish => faults.heal_all(board, HEALED_FOR_CHECK).map(|()| board.close()),
             Command::NewRun => {
                 board.start_new_run();
                 Ok(())
             }
             Command::Quit => {
                 // Quit even if a node cannot be restarted.
-                let healed = faults.heal_all(board);
+                let healed = faults.heal_all(board, HEALED_FOR_CHECK);
                 board.is_quitting = true;
                 board.close();
                 healed

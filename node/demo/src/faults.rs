@@ -126,7 +126,8 @@ impl<'a> Faults<'a> {
         Ok(())
     }
 
-    pub fn heal_all(&self, board: &mut Board) -> Result<(), String> {
+    /// Logs `event` if there was a fault.
+    pub fn heal_all(&self, board: &mut Board, event: &str) -> Result<(), String> {
         let mut was_broken = board.link_fault.take().is_some();
         for (cluster, region) in self.clusters.iter().zip(&mut board.regions) {
             for (node, state) in cluster.all_nodes().zip(&mut region.nodes) {
@@ -135,7 +136,7 @@ impl<'a> Faults<'a> {
             }
         }
         if was_broken {
-            board.add_event(EventKind::Heal, "you healed all faults");
+            board.add_event(EventKind::Heal, event);
         }
         Ok(())
     }
