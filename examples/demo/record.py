@@ -17,16 +17,18 @@ FRAME_SECONDS = 0.5
 COLUMNS, ROWS = 80, 24
 CELL_WIDTH, CELL_HEIGHT, MARGIN = 9, 19, 14
 COLORS = {
-    "0": "#d8dbe0",
-    "0;1": "#ffffff",
-    "0;2": "#8b93a1",
-    "0;31": "#ff7b72",
-    "0;32": "#56d364",
-    "0;33": "#e3b341",
-    "0;36": "#58c4dc",
+    "": "#d8dbe0",
+    "1": "#ffffff",
+    "2": "#8b93a1",
+    "38;5;1": "#ff7b72",
+    "38;5;2": "#56d364",
+    "38;5;3": "#e3b341",
+    "38;5;6": "#58c4dc",
 }
 BARS = "▁▂▃▄▅▆▇█"
-FRAME = re.compile(r"\x1b\[H(.*?)\x1b\[J", re.S)
+FRAME = re.compile(r"\x1b\[1;1H(.*?)\x1b\[K\x1b\[J", re.S)
+NEXT_ROW = re.compile(r"\x1b\[K\x1b\[\d+;1H")
+SPAN = re.compile(r"(?:\x1b\[(?:0|39|([0-9;]+))m)?([^\x1b]*)")
 TOKEN = re.compile(r"(?<=#token=)\w+")
 
 
@@ -39,7 +41,9 @@ class Screen:
         environment = (
             {name: value for name, value in os.environ.items() if name != "NO_COLOR"} | {"TERM": "xterm"} | more
         )
-        self.process = subprocess.Popen(command, stdin=inner, stdout=inner, stderr=inner, env=environment)
+        # In this session, the program would get the size of our own terminal from /dev/tty.
+        streams = {"stdin": inner, "stdout": inner, "stderr": inner}
+        self.process = subprocess.Popen(command, **streams, env=environment, start_new_session=True)
         os.close(inner)
         self.output = b""
 
@@ -58,9 +62,8 @@ class Screen:
     def rows(self):
         """Returns the latest complete frame: for each row, a tuple of (style, text) spans."""
         frames = FRAME.findall(self.output[-(1 << 16) :].decode(errors="replace"))
-        return (
-            [tuple(re.findall(r"\x1b\[([0-9;]+)m([^\x1b]+)", row)) for row in frames[-1].split("\n")] if frames else []
-        )
+        rows = NEXT_ROW.split(frames[-1]) if frames else []
+        return [tuple((style, text) for style, text in SPAN.findall(row) if text) for row in rows]
 
     def text(self):
         return "\n".join("".join(text for _, text in row) for row in self.rows())
@@ -94,7 +97,7 @@ def draw_row(number, row):
                 height = 9 if word == "■" else 2 * BARS.index(word) + 1
                 shapes.append(f'<path d="M{x} {bottom}h8v-{height}h-8z" {fill}/>')
             else:
-                bold = ' font-weight="bold"' if style == "0;1" else ""
+                bold = ' font-weight="bold"' if style == "1" else ""
                 length = len(word) * CELL_WIDTH
                 shapes.append(f'<text x="{x}" y="{bottom}" textLength="{length}" {fill}{bold}>{escape(word)}</text>')
         column += len(text)

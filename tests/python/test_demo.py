@@ -21,7 +21,7 @@ from cluster import binary, wait_until
 from counts import ROOT
 
 sys.path.append(str(ROOT / "examples" / "demo"))
-from record import Screen
+from record import COLORS, Screen
 
 TIMEOUT_SECONDS = 120
 
@@ -91,7 +91,9 @@ def test_demo_loses_no_orders_under_faults_and_cleans_up_on_quit(demo, folder):
     nodes = nodes_of(demo)
     assert len(nodes) == 1
     press(demo, "q")
-    findings = json.loads(demo.communicate(timeout=TIMEOUT_SECONDS)[0].splitlines()[-1])["findings"]
+    output = demo.communicate(timeout=TIMEOUT_SECONDS)[0]
+    assert "the demo healed the remaining faults" in output and "you healed" not in output
+    findings = json.loads(output.splitlines()[-1])["findings"]
     assert (demo.returncode, findings["lost"], findings["wrong_accounts"]) == (0, 0, 0) and findings["orders"] > 40
     assert not list(folder.iterdir()) and not any(map(is_running, nodes))
 
@@ -238,9 +240,23 @@ def test_demo_screen_shows_a_killed_node_and_restores_the_terminal_on_exit(folde
         assert "ISOLATED" not in screen.text()
         os.kill(int(nodes_of(screen.process)[0]), signal.SIGKILL)
         shows("has exited: press r to restart it")
-        screen.process.send_signal(signal.SIGINT)
+        assert {style for row in screen.rows() for style, _ in row} <= COLORS.keys()
+        screen.press("\x03")  # Ctrl-C
         screen.read(TIMEOUT_SECONDS)
         assert screen.process.wait(TIMEOUT_SECONDS) == 0 and screen.output.endswith(b"\x1b[?25h\x1b[?1049l")
         assert termios.tcgetattr(screen.terminal)[3] & termios.ECHO and not list(folder.iterdir())
     finally:
         screen.process.kill()
+
+
+def test_demo_as_a_background_job_prints_lines_and_leaves_the_terminal_alone(folder):
+    script = '"$0" demo --listen 127.0.0.1:0 & wait'
+    take_terminal = "import os, sys; os.login_tty(0); os.execvp('sh', sys.argv[1:])"
+    screen = Screen([sys.executable, "-c", take_terminal, "sh", "-mc", script, binary()], TMPDIR=str(folder))
+    try:
+        wait_until(lambda: screen.read(0.1) or b"the shop is open" in screen.output, TIMEOUT_SECONDS, "the first event")
+        assert b"\x1b" not in screen.output and termios.tcgetattr(screen.terminal)[3] & termios.ECHO
+    finally:
+        for job in nodes_of(screen.process):
+            os.kill(int(job), signal.SIGKILL)
+        screen.process.wait(TIMEOUT_SECONDS)

@@ -123,6 +123,7 @@ async fn run_demo(arguments: &DemoArgs, folder: &Path) -> Result<Findings, Serve
     let board = RefCell::new(Board::new(sizes, text::path(&access), console.url.clone()));
     let faults = Faults::new(&clusters, Duration::from_millis(arguments.delay));
     let terminal = if arguments.json { None } else { Terminal::enter() };
+    let keys = Keys::listen(terminal.as_ref());
     let workload = async {
         let findings = run_until_quit(&clusters, &board).await?;
         if arguments.json {
@@ -132,7 +133,7 @@ async fn run_demo(arguments: &DemoArgs, folder: &Path) -> Result<Findings, Serve
     };
     let watching = async {
         let clusters_watched = join_all(clusters.iter().map(|cluster| watch::run(cluster, &board)));
-        tokio::join!(clusters_watched, regions::watch(&clusters, &board), handle_keys(&faults, &board));
+        tokio::join!(clusters_watched, regions::watch(&clusters, &board), handle_keys(keys, &faults, &board));
     };
     tokio::select! {
         findings = workload => findings,
@@ -163,14 +164,13 @@ async fn run_until_quit(clusters: &[Cluster<'_>], board: &RefCell<Board>) -> Res
 }
 
 /// Ends the starting phase once the clusters are healthy, and then handles key presses. Quits at the time limit.
-async fn handle_keys(faults: &Faults<'_>, board: &RefCell<Board>) {
+async fn handle_keys(mut keys: Keys, faults: &Faults<'_>, board: &RefCell<Board>) {
     let execute = |command: Command| {
         let board = &mut *board.borrow_mut();
         if let Err(reason) = command.execute(faults, board) {
             board.add_terminal_message(reason);
         }
     };
-    let mut keys = Keys::listen();
     watch::until_healthy(board).await;
     board.borrow_mut().phase = Phase::Running;
     let key_loop = async {
@@ -193,12 +193,12 @@ async fn render_loop(board: &RefCell<Board>, terminal: Option<&Terminal>, is_jso
     loop {
         ticks.tick().await;
         let board = &mut *board.borrow_mut();
-        let text = match terminal {
-            Some(terminal) => terminal.frame(&screen::lines(board)),
-            None if is_json => json::snapshot(board) + "\n",
-            None => screen::log(board),
+        let written = match terminal {
+            Some(terminal) => terminal.draw(&screen::lines(board)),
+            None if is_json => terminal::write(json::snapshot(board) + "\n"),
+            None => terminal::write(screen::log(board)),
         };
-        if terminal::write(&text).is_err() {
+        if written.is_err() {
             return;
         }
     }

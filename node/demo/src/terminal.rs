@@ -1,9 +1,18 @@
 //! Full-screen terminal output and keyboard input for the demo.
 
 use super::screen::{Line, Style};
+use crossterm::{
+    cursor::{Hide, MoveTo, Show},
+    event::{self, KeyCode, KeyModifiers},
+    execute, queue,
+    style::{Print, StyledContent, Stylize},
+    terminal::{
+        Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode, window_size,
+    },
+};
 use rustix::{
-    process::getpgrp,
-    termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcgetwinsize, tcsetattr},
+    process::{Signal, getpgrp, getpid, kill_process},
+    termios::tcgetpgrp,
 };
 use std::{
     env,
@@ -13,17 +22,13 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Escape sequences that switch to the alternate screen and hide the cursor, and that undo this.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l";
-const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 const ESCAPE: u8 = 0x1b;
 const KEYS_WAITING_MAX: usize = 16;
 
 /// A terminal in full-screen mode. Dropping it restores the previous state.
 pub struct Terminal {
-    /// The terminal modes to restore, or `None` if standard input is not a terminal.
-    saved_modes: Option<Termios>,
-    has_colours: bool,
+    /// Whether standard input is a terminal in raw mode.
+    is_raw: bool,
 }
 
 impl Terminal {
@@ -32,58 +37,51 @@ impl Terminal {
         if !io::stdout().is_terminal() || is_in_background() || env::var_os("TERM").is_some_and(|name| name == "dumb") {
             return None;
         }
-        let saved_modes = tcgetattr(io::stdin()).ok();
-        if let Some(mut modes) = saved_modes.clone() {
-            modes.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
-            (modes.special_codes[SpecialCodeIndex::VMIN], modes.special_codes[SpecialCodeIndex::VTIME]) = (1, 0);
-            // Disable Ctrl-Z and Ctrl-\, which would leave the shell on the alternate screen.
-            (modes.special_codes[SpecialCodeIndex::VSUSP], modes.special_codes[SpecialCodeIndex::VQUIT]) = (0, 0);
-            // Ignore a failure to change the terminal mode, which only means that the user must press Enter after each
-            // key.
-            let _ = tcsetattr(io::stdin(), OptionalActions::Now, &modes);
-        }
-        let terminal = Terminal { saved_modes, has_colours: env::var_os("NO_COLOR").is_none_or(|set| set.is_empty()) };
-        write(ENTER).ok().map(|()| terminal)
+        // Without raw mode, the user must press Enter after each key.
+        let terminal = Terminal { is_raw: io::stdin().is_terminal() && enable_raw_mode().is_ok() };
+        execute!(io::stdout(), EnterAlternateScreen, Hide).ok().map(|()| terminal)
     }
 
-    /// Returns the text and escape sequences that redraw the screen with `lines`, clipped to the terminal's size.
-    pub fn frame(&self, lines: &[Line]) -> String {
-        let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 0 && size.ws_col > 0);
-        let (rows, columns) = size.map_or((24, 80), |size| (usize::from(size.ws_row), usize::from(size.ws_col)));
-        let drawn = lines.iter().take(rows).map(|line| {
+    /// Redraws the screen with `lines`, clipped to the terminal's size.
+    pub fn draw(&self, lines: &[Line]) -> io::Result<()> {
+        let size = window_size().ok().filter(|size| size.rows > 0 && size.columns > 0);
+        let (rows, columns) = size.map_or((24, 80), |size| (size.rows, size.columns));
+        // Written at once, so that the screen does not flicker.
+        let mut frame = Vec::new();
+        for (row, line) in (0..rows).zip(lines) {
+            queue!(frame, MoveTo(0, row))?;
             // Leave the last column empty, because erasing to the end of the line would delete a character there.
-            let mut left = columns - 1;
-            let spans = line.iter().map(|(style, text)| {
+            let mut left = usize::from(columns - 1);
+            for (style, text) in line {
                 let text: String = text.chars().filter(|c| !c.is_control()).take(left).collect();
                 left -= text.chars().count();
-                format!("\x1b[{}m{text}", self.code(*style))
-            });
-            spans.collect::<String>() + "\x1b[0m\x1b[K"
-        });
-        format!("\x1b[H{}\x1b[J", drawn.collect::<Vec<_>>().join("\r\n"))
-    }
-
-    fn code(&self, style: Style) -> &'static str {
-        match style {
-            Style::Plain => "0",
-            Style::Strong => "0;1",
-            Style::Faint => "0;2",
-            _ if !self.has_colours => "0",
-            Style::Good => "0;32",
-            Style::Notable => "0;33",
-            Style::Bad => "0;31",
-            Style::Accent => "0;36",
+                queue!(frame, Print(styled(&text, *style)))?;
+            }
+            queue!(frame, Clear(ClearType::UntilNewLine))?;
         }
+        queue!(frame, Clear(ClearType::FromCursorDown))?;
+        write(frame)
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
         // Ignore errors, which mean that the terminal is already closed.
-        let _ = write(LEAVE);
-        if let Some(saved_modes) = &self.saved_modes {
-            let _ = tcsetattr(io::stdin(), OptionalActions::Flush, saved_modes);
-        }
+        let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
+        let _ = disable_raw_mode();
+    }
+}
+
+/// crossterm omits the colours if `NO_COLOR` is set.
+fn styled(text: &str, style: Style) -> StyledContent<&str> {
+    match style {
+        Style::Plain => text.stylize(),
+        Style::Strong => text.bold(),
+        Style::Faint => text.dim(),
+        Style::Good => text.dark_green(),
+        Style::Notable => text.dark_yellow(),
+        Style::Bad => text.dark_red(),
+        Style::Accent => text.dark_cyan(),
     }
 }
 
@@ -93,31 +91,21 @@ fn is_in_background() -> bool {
     tcgetpgrp(io::stdin()).is_ok_and(|foreground| foreground != getpgrp())
 }
 
-pub fn write(text: &str) -> io::Result<()> {
+pub fn write(text: impl AsRef<[u8]>) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes())?;
+    out.write_all(text.as_ref())?;
     out.flush()
 }
 
-/// Key presses, read as bytes from standard input.
+/// Key presses from standard input.
 pub struct Keys(mpsc::Receiver<u8>);
 
 impl Keys {
-    pub fn listen() -> Keys {
+    pub fn listen(terminal: Option<&Terminal>) -> Keys {
         let (sender, receiver) = mpsc::channel(KEYS_WAITING_MAX);
+        let is_raw = terminal.is_some_and(|terminal| terminal.is_raw);
         // Use a plain thread, because the runtime's shutdown would wait for a blocking read until the next key press.
-        thread::spawn(move || {
-            let mut buffer = [0; 256];
-            while !is_in_background()
-                && let Ok(length @ 1..) = io::stdin().read(&mut buffer)
-            {
-                // Skip escape sequences: arrow keys and terminal responses end in letters that the user did not type.
-                let keys = buffer[..length].iter().take_while(|byte| **byte != ESCAPE);
-                if keys.copied().try_for_each(|key| sender.blocking_send(key)).is_err() {
-                    return;
-                }
-            }
-        });
+        thread::spawn(move || if is_raw { read_events(&sender) } else { read_bytes(&sender) });
         Keys(receiver)
     }
 
@@ -126,6 +114,35 @@ impl Keys {
         match self.0.recv().await {
             Some(key) => key,
             None => pending().await,
+        }
+    }
+}
+
+/// In raw mode Ctrl-C is a key and not a signal, so this goes on even while the demo takes no keys.
+fn read_events(sender: &mpsc::Sender<u8>) {
+    while let Ok(event) = event::read() {
+        match event.as_key_press_event().map(|key| (key.modifiers, key.code)) {
+            Some((KeyModifiers::CONTROL, KeyCode::Char('c'))) => {
+                let _ = kill_process(getpid(), Signal::INT);
+            }
+            Some((KeyModifiers::NONE, KeyCode::Char(key))) if key.is_ascii() => {
+                let _ = sender.try_send(key as u8);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Reads from a pipe or a terminal in line mode. crossterm would open `/dev/tty` instead of a pipe.
+fn read_bytes(sender: &mpsc::Sender<u8>) {
+    let mut buffer = [0; 256];
+    while !is_in_background()
+        && let Ok(length @ 1..) = io::stdin().read(&mut buffer)
+    {
+        // Skip escape sequences: arrow keys and terminal responses end in letters that the user did not type.
+        let keys = buffer[..length].iter().take_while(|byte| **byte != ESCAPE);
+        if keys.copied().try_for_each(|key| sender.blocking_send(key)).is_err() {
+            return;
         }
     }
 }
