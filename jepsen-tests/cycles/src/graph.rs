@@ -1,6 +1,7 @@
 //! The transaction dependency graph, and the algorithms used to find cycles in it.
 
 use crate::anomaly::Order;
+use petgraph::{algo::kosaraju_scc, graph::DiGraph};
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
@@ -96,50 +97,20 @@ impl Graph {
         self.edges[from].iter().filter(move |edge| allowed.allows(edge.dependency))
     }
 
-    /// Returns the strongly connected component of each node, using an iterative version of Tarjan's algorithm. A cycle
-    /// always stays within one component.
+    /// Returns the strongly connected component of each node. A cycle always stays within one component.
     pub fn components(&self, allowed: EdgeFilter) -> Vec<usize> {
-        const NONE: usize = usize::MAX;
-        let count = self.edges.len();
-        let (mut index, mut low, mut component) = (vec![NONE; count], vec![0; count], vec![NONE; count]);
-        let (mut stack, mut indexed, mut found) = (Vec::new(), 0, 0);
-        for root in 0..count {
-            if index[root] != NONE {
-                continue;
-            }
-            let mut calls: Vec<(usize, Vec<usize>)> = vec![(root, Vec::new())];
-            while let Some((node, pending)) = calls.last_mut() {
-                let node = *node;
-                if index[node] == NONE {
-                    (index[node], low[node]) = (indexed, indexed);
-                    indexed += 1;
-                    stack.push(node);
-                    *pending = self.next(node, allowed).map(|edge| edge.to).collect();
-                }
-                if let Some(to) = pending.pop() {
-                    if index[to] == NONE {
-                        calls.push((to, Vec::new()));
-                    } else if component[to] == NONE {
-                        low[node] = low[node].min(index[to]);
-                    }
-                    continue;
-                }
-                calls.pop();
-                if let Some((parent, _)) = calls.last() {
-                    low[*parent] = low[*parent].min(low[node]);
-                }
-                if low[node] == index[node] {
-                    while let Some(member) = stack.pop() {
-                        component[member] = found;
-                        if member == node {
-                            break;
-                        }
-                    }
-                    found += 1;
-                }
-            }
+        let edges = self.edges().filter(|edge| allowed.allows(edge.dependency));
+        let mut graph = DiGraph::<(), (), usize>::default();
+        for _ in &self.edges {
+            graph.add_node(());
         }
-        component
+        graph.extend_with_edges(edges.map(|edge| (edge.from, edge.to)));
+        let mut components = vec![0; self.edges.len()];
+        // `tarjan_scc` recurses, and a chain of dependencies is as long as the history.
+        for (component, members) in kosaraju_scc(&graph).into_iter().enumerate() {
+            members.into_iter().for_each(|member| components[member.index()] = component);
+        }
+        components
     }
 
     /// Returns the shortest path between two nodes, found by breadth-first search.
@@ -164,5 +135,20 @@ impl Graph {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn components_of_a_long_cycle_and_of_a_node_without_edges_are_found() {
+        const LENGTH: usize = 100_000;
+        let edge = |from| Edge { from, to: (from + 1) % LENGTH, dependency: Dependency::WriteWrite, element: None };
+        let allowed = EdgeFilter { write_read: true, read_write: true, order: Order::RealTime };
+        let components = Graph::new(LENGTH + 1, (0..LENGTH).map(edge)).components(allowed);
+        assert!(components[..LENGTH].iter().all(|component| *component == components[0]));
+        assert_ne!(components[LENGTH], components[0]);
     }
 }
