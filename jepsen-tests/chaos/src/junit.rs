@@ -2,38 +2,30 @@
 
 use crate::{
     record::RunRecord,
-    report::escape,
     verdict::{Verdict, checks},
 };
-use std::fmt::Write;
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use std::{io, time::Duration};
 
-pub fn xml(record: &RunRecord) -> String {
-    let checks = checks(record);
-    let count = |verdict| checks.iter().filter(|check| check.verdict == verdict).count();
-    let (failures, errors) = (count(Verdict::Invalid), count(Verdict::Unknown));
-    let seconds = record.duration_us as f64 / 1e6;
-    let mut xml = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"stator-chaos\" tests=\"{}\" \
-         failures=\"{failures}\" \
-         errors=\"{errors}\" time=\"{seconds:.1}\">\n",
-        checks.len()
-    );
-    for check in &checks {
-        let _ = write!(xml, "  <testcase classname=\"stator-chaos\" name=\"{}\">", escape(&check.name));
-        let element = match check.verdict {
-            Verdict::Valid => None,
-            Verdict::Unknown => Some("error"),
-            Verdict::Invalid => Some("failure"),
+const NAME: &str = "stator-chaos";
+
+pub fn xml(record: &RunRecord) -> io::Result<String> {
+    let mut suite = TestSuite::new(NAME);
+    suite.set_time(Duration::from_micros(record.duration_us)).set_system_out(record.command.as_str());
+    for check in checks(record) {
+        let mut status = match check.verdict {
+            Verdict::Valid => TestCaseStatus::success(),
+            Verdict::Unknown => TestCaseStatus::non_success(NonSuccessKind::Error),
+            Verdict::Invalid => TestCaseStatus::non_success(NonSuccessKind::Failure),
         };
-        if let Some(element) = element {
-            let first = check.reasons.first().map_or("", String::as_str);
-            let text = check.reasons.join("\n");
-            let _ = write!(xml, "<{element} message=\"{}\">{}</{element}>", escape(first), escape(&text));
+        if let Some(first) = check.reasons.first() {
+            status.set_message(first.as_str()).set_description(check.reasons.join("\n"));
         }
-        xml.push_str("</testcase>\n");
+        let mut case = TestCase::new(check.name, status);
+        case.set_classname(NAME);
+        suite.add_test_case(case);
     }
-    let _ = write!(xml, "  <system-out>{}</system-out>\n</testsuite>\n", escape(&record.command));
-    xml
+    Report::new(NAME).add_test_suite(suite).to_string().map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -44,9 +36,9 @@ mod tests {
     #[test]
     fn every_check_becomes_a_junit_test_case() {
         let mut record = valid_run();
-        record.workload_results[0].result.add_violation("a <promise>", "broken".to_owned(), Vec::new());
+        record.workload_results[0].result.add_violation("a <promise>", "\x1b[31mbro\0ken".to_owned(), Vec::new());
         record.faults[0].evidence = None;
-        let xml = xml(&record);
+        let xml = xml(&record).expect("format the checks");
         assert!(xml.contains("failures=\"1\" errors=\"1\""), "{xml}");
         assert!(xml.contains("a &lt;promise&gt;: broken") && !xml.contains("<promise>"), "{xml}");
         assert_eq!(xml.matches("<testcase ").count(), checks(&record).len());

@@ -456,7 +456,10 @@ fn command(arguments: &RunArgs, seed: u64) -> String {
 
 /// Writes the report files, prints the results, and returns the exit code.
 fn report_results(arguments: &RunArgs, record: &RunRecord) -> Result<ExitCode, Error> {
-    let files = [(&arguments.report, report::html(record)), (&arguments.junit, junit::xml(record))];
+    let files = [
+        (&arguments.report, report::html(record)),
+        (&arguments.junit, junit::xml(record).map_err(Error::io("format JUnit XML"))?),
+    ];
     for (path, text) in files {
         if let Some(path) = path {
             std::fs::write(path, text).map_err(Error::io(format!("write {}", path.display())))?;
