@@ -3,171 +3,145 @@
 
 use super::{escape, history};
 use crate::{record::RunRecord, timeline::Second};
+use plotters::{
+    coord::Shift,
+    prelude::*,
+    style::text_anchor::{HPos, Pos, VPos},
+};
 use stator_workloads::history::Event;
-use std::fmt::Write;
+use std::io;
 
-const WIDTH: f64 = 1_000.0;
+const WIDTH: u32 = 1_000;
 /// Width of the left margin, which must fit the longest name of a combined fault.
-const LEFT: f64 = 120.0;
-const BAND: f64 = 14.0;
-const PLOT: f64 = 110.0;
-const GAP: f64 = 26.0;
-/// Maximum number of fault rows. Further kinds of faults share the last row.
-const BANDS_MAX: usize = 14;
+const LEFT: u32 = 140;
+const RIGHT: u32 = 24;
+const FAULT_HEIGHT: u32 = 14;
+const PLOT_HEIGHT: u32 = 150;
+const PLOT_MARGIN: u32 = 10;
+const OPERATION_HEIGHT: u32 = 36;
+const FONT: (&str, u32) = ("sans-serif", 14);
 /// Maximum number of operations in one chart.
 const OPERATIONS_MAX: usize = 40;
 /// Minimum for the upper end of the logarithmic latency axis, so that the axis spans at least a factor of ten.
 const LATENCY_AXIS_MIN_US: u64 = 10_000;
+/// plotters writes only fixed colours. The page's variables replace them, so that charts follow the dark theme.
+const COLORS: [(RGBColor, &str); 4] = [(BLACK, "ink"), (GREEN, "good"), (RED, "bad"), (YELLOW, "warning")];
 
-struct Scale {
-    end_us: f64,
-}
+type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+type DrawResult = Result<(), DrawingAreaErrorKind<io::Error>>;
 
-impl Scale {
-    fn x(&self, at_us: u64) -> f64 {
-        LEFT + (WIDTH - LEFT - 10.0) * (at_us as f64 / self.end_us).min(1.0)
+/// Returns an `svg` element, or a paragraph with the error, because the rest of the report is still useful.
+fn render(label: &str, height: u32, draw: impl FnOnce(&Area<'_>) -> DrawResult) -> String {
+    let mut svg = String::new();
+    let drawn = draw(&SVGBackend::with_string(&mut svg, (WIDTH, height)).into_drawing_area());
+    if let Err(error) = drawn {
+        return format!("<p class=\"unknown\">Cannot draw the {label}: {}</p>\n", escape(&error.to_string()));
     }
+    for (RGBColor(red, green, blue), name) in COLORS {
+        svg = svg.replace(&format!("\"#{red:02X}{green:02X}{blue:02X}\""), &format!("\"var(--{name})\""));
+    }
+    svg.replacen("xmlns=\"http://www.w3.org/2000/svg\"", &format!("role=\"img\" aria-label=\"{label}\""), 1)
 }
 
 /// Renders the timeline of the whole run.
 pub(super) fn timeline(record: &RunRecord, seconds: &[Second]) -> String {
-    let scale = Scale { end_us: (record.duration_us.max(seconds.len() as u64 * 1_000_000)).max(1) as f64 };
-    let names = names(record);
-    let top = BAND * names.len() as f64 + 20.0;
-    let height = top + 2.0 * (PLOT + GAP) + 10.0;
-    let mut svg =
-        format!("<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-label=\"faults, throughput, latency\">\n");
-    bands(&mut svg, record, &names, &scale, height);
-    changes(&mut svg, record, &scale, top);
-    let most = seconds.iter().map(|second| second.succeeded + second.failed + second.unknown).max().unwrap_or(0).max(1);
-    bars(&mut svg, seconds, most, &scale, top + PLOT);
-    label(&mut svg, top, &format!("{most}/s"));
-    label(&mut svg, top + PLOT, "0");
-    let base = top + PLOT + GAP + PLOT;
-    latencies(&mut svg, seconds, &scale, base);
-    times(&mut svg, &scale, base + 14.0);
-    svg.push_str(
-        "</svg>\n<p class=\"faint\">Top: faults (red from injection until healed) and leader changes (triangles). \
-         Middle: operations per second: succeeded, <span class=\"invalid\">unknown</span>, <span \
-         class=\"unknown\">without effect</span>. Bottom: latency of successful operations, p50 and <span \
-         class=\"unknown\">p99</span>, on a logarithmic scale.</p>\n",
-    );
-    svg
+    let end_s = (record.duration_us as f64 / 1e6).max(seconds.len().max(1) as f64);
+    let mut names: Vec<&str> = record.faults.iter().map(|fault| fault.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let top = FAULT_HEIGHT * (names.len() as u32 + 1) + PLOT_MARGIN;
+    let svg = render("faults, throughput, latency", top + 2 * PLOT_HEIGHT, |area| {
+        faults(area, record, &names, end_s)?;
+        let (middle, bottom) = area.split_vertically(top).1.split_vertically(PLOT_HEIGHT);
+        throughput(&middle, seconds, end_s)?;
+        latencies(&bottom, seconds, end_s)
+    });
+    svg + "<p class=\"faint\">Top: faults (red from injection until healed) and leader changes (triangles). \
+           Middle: operations per second: <span class=\"valid\">succeeded</span>, <span \
+           class=\"invalid\">unknown</span>, <span class=\"unknown\">without effect</span>. Bottom: latency of \
+           successful operations, p50 and <span class=\"unknown\">p99</span>, on a logarithmic scale.</p>\n"
 }
 
-/// Draws the p50 and p99 latency lines and the labels of their axis.
-fn latencies(svg: &mut String, seconds: &[Second], scale: &Scale, base: f64) {
-    let axis_top_us = seconds.iter().map(|second| second.p99_us).max().unwrap_or(0).max(LATENCY_AXIS_MIN_US);
-    for (quantile, style) in [(true, "stroke:var(--warning)"), (false, "stroke:var(--ink)")] {
-        let value = |second: &Second| if quantile { second.p99_us } else { second.p50_us };
-        line(svg, seconds, value, (axis_top_us, base, scale), style);
-    }
-    label(svg, base - PLOT, &format!("{:.0} ms", axis_top_us as f64 / 1e3));
-    label(svg, base, "1 ms");
-}
-
-/// Draws the labels of the time axis, about a dozen at most, at whole seconds.
-fn times(svg: &mut String, scale: &Scale, y: f64) {
-    let seconds = (scale.end_us / 1e6) as u64;
-    let steps = [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1_800, 3_600];
-    let step = steps.into_iter().find(|step| seconds / step <= 12).unwrap_or(seconds / 12 + 1);
-    for at in (0..=seconds).step_by(step as usize) {
-        let x = scale.x(at * 1_000_000);
-        let _ = write!(svg, "<text x=\"{x:.0}\" y=\"{y:.0}\" text-anchor=\"middle\">{at} s</text>");
-    }
-    svg.push('\n');
-}
-
-/// Returns the labels of the fault rows, one per kind of fault.
-fn names(record: &RunRecord) -> Vec<&str> {
-    let mut names: Vec<&str> = Vec::new();
-    for fault in &record.faults {
-        if !names.contains(&fault.name.as_str()) && names.len() < BANDS_MAX {
-            names.push(&fault.name);
+/// Draws a row for each kind of fault and one for the leader changes, and shades the plots below during each fault.
+fn faults(area: &Area<'_>, record: &RunRecord, names: &[&str], end_s: f64) -> DrawResult {
+    let rows = f64::from(area.dim_in_pixel().1) / f64::from(FAULT_HEIGHT);
+    let mut chart =
+        ChartBuilder::on(area).margin_left(LEFT).margin_right(RIGHT).build_cartesian_2d(0.0..end_s * 1e6, rows..0.0)?;
+    let style = TextStyle::from(FONT).pos(Pos::new(HPos::Right, VPos::Center));
+    for (row, name) in (1..).map(f64::from).zip(names) {
+        chart.draw_series([EmptyElement::at((0.0, row)) + Text::new(name.to_string(), (-8, 0), style.clone())])?;
+        for fault in record.faults.iter().filter(|fault| fault.name == *name) {
+            let (from, to) = visible(fault.started_us as f64, fault.healed_us as f64, end_s * 1e6);
+            chart.draw_series([
+                Rectangle::new([(from, 0.0), (to, rows)], RED.mix(0.08).filled()),
+                Rectangle::new([(from, row - 0.35), (to, row + 0.35)], RED.filled()),
+            ])?;
         }
     }
-    names
+    let changes = record.observations.iter().filter(|seen| !seen.leader_changes.is_empty());
+    let row = names.len() as f64 + 1.0;
+    chart.draw_series(changes.map(|seen| TriangleMarker::new((seen.at_us as f64, row), 4, BLACK))).map(drop)
 }
 
-fn bands(svg: &mut String, record: &RunRecord, names: &[&str], scale: &Scale, height: f64) {
-    for (row, name) in names.iter().enumerate() {
-        label(svg, BAND * (row as f64 + 0.9), name);
-    }
-    for fault in &record.faults {
-        let row = names.iter().position(|name| *name == fault.name).unwrap_or(names.len().saturating_sub(1));
-        let (from, to) = (scale.x(fault.started_us), scale.x(fault.healed_us));
-        let width = (to - from).max(2.0);
-        let _ = writeln!(
-            svg,
-            "<rect x=\"{from:.1}\" y=\"0\" width=\"{width:.1}\" height=\"{height:.0}\" style=\"fill:var(--fault)\" \
-             opacity=\"0.08\"/>\
-             <rect x=\"{from:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"{:.1}\" style=\"fill:var(--fault)\">\
-             <title>{}</title></rect>",
-            BAND * row as f64 + 2.0,
-            BAND - 4.0,
-            escape(&fault.description)
-        );
-    }
+/// Widens an interval on an axis from 0 to `end` to about two pixels, because plotters rounds to whole pixels.
+fn visible(from: f64, to: f64, end: f64) -> (f64, f64) {
+    let width = 2.0 * end / f64::from(WIDTH);
+    (from.min(end - width), to.max(from + width))
 }
 
-fn changes(svg: &mut String, record: &RunRecord, scale: &Scale, top: f64) {
-    for seen in record.observations.iter().filter(|seen| !seen.leader_changes.is_empty()) {
-        let x = scale.x(seen.at_us);
-        let _ = writeln!(
-            svg,
-            "<path d=\"M{x:.1} {:.1} l4 -7 h-8 z\" style=\"fill:var(--ink)\"><title>{}</title></path>",
-            top - 4.0,
-            escape(&seen.leader_changes.join("\n"))
-        );
-    }
+fn plot<'a, 'b>(area: &'a Area<'b>) -> ChartBuilder<'a, 'static, SVGBackend<'b>> {
+    let mut builder = ChartBuilder::on(area);
+    builder.margin_top(PLOT_MARGIN).margin_right(RIGHT).y_label_area_size(LEFT).x_label_area_size(24);
+    builder
 }
 
-fn bars(svg: &mut String, seconds: &[Second], most: u64, scale: &Scale, base: f64) {
-    for (number, second) in seconds.iter().enumerate() {
-        let (from, to) = (scale.x(number as u64 * 1_000_000), scale.x((number as u64 + 1) * 1_000_000));
-        let mut y = base;
-        let parts = [(second.succeeded, "--good"), (second.unknown, "--bad"), (second.failed, "--warning")];
-        for (count, color) in parts.into_iter().filter(|(count, _)| *count > 0) {
-            let height = PLOT * count as f64 / most as f64;
-            y -= height;
-            let width = (to - from - 0.5).max(0.5);
-            let _ = write!(
-                svg,
-                "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
-                 style=\"fill:var({color})\"/>"
-            );
+/// Returns a line that holds each value for a second, so that even a single value is visible.
+fn steps(start_s: usize, values: impl Iterator<Item = f64>) -> impl Iterator<Item = (f64, f64)> {
+    (start_s..).zip(values).flat_map(|(at, value)| [(at as f64, value), (at as f64 + 1.0, value)])
+}
+
+fn throughput(area: &Area<'_>, seconds: &[Second], end_s: f64) -> DrawResult {
+    let counts = |second: &Second| [second.failed, second.unknown, second.succeeded];
+    let most = seconds.iter().flat_map(counts).fold(10, u64::max);
+    let mut chart = plot(area).build_cartesian_2d(0.0..end_s, 0.0..most as f64)?;
+    chart
+        .configure_mesh()
+        .disable_mesh()
+        .y_labels(5)
+        .x_label_formatter(&time_label)
+        .y_label_formatter(&|count| format!("{count:.0}/s"))
+        .draw()?;
+    for (index, color) in [YELLOW, RED, GREEN].into_iter().enumerate() {
+        let values = seconds.iter().map(|second| counts(second)[index] as f64);
+        chart.draw_series(LineSeries::new(steps(0, values), color))?;
+    }
+    Ok(())
+}
+
+/// Draws p50 and p99 on a logarithmic scale from 1 ms. The lines have a gap for each second without a success.
+fn latencies(area: &Area<'_>, seconds: &[Second], end_s: f64) -> DrawResult {
+    let top_us = seconds.iter().map(|second| second.p99_us).fold(LATENCY_AXIS_MIN_US, u64::max);
+    let mut chart = plot(area).build_cartesian_2d(0.0..end_s, (1.0..top_us as f64 / 1e3).log_scale())?;
+    chart
+        .configure_mesh()
+        .disable_mesh()
+        .y_labels(5)
+        .x_label_formatter(&time_label)
+        .y_label_formatter(&|ms| format!("{ms:.0} ms"))
+        .draw()?;
+    let mut start_s = 0;
+    for part in seconds.split(|second| second.succeeded == 0) {
+        for (index, color) in [YELLOW, BLACK].into_iter().enumerate() {
+            let values = part.iter().map(|second| [second.p99_us, second.p50_us][index].max(1_000) as f64 / 1e3);
+            chart.draw_series(LineSeries::new(steps(start_s, values), color))?;
         }
+        start_s += part.len() + 1;
     }
-    svg.push('\n');
+    Ok(())
 }
 
-/// Draws a latency line on a logarithmic scale that starts at 1 ms. The line has a gap for each second without a
-/// successful operation.
-fn line(
-    svg: &mut String,
-    seconds: &[Second],
-    value: impl Fn(&Second) -> u64,
-    (most, base, scale): (u64, f64, &Scale),
-    style: &str,
-) {
-    let decades = (most as f64 / 1e3).log10();
-    let mut path = String::new();
-    let mut is_drawn = false;
-    for (number, second) in seconds.iter().enumerate() {
-        if second.succeeded == 0 {
-            is_drawn = false;
-            continue;
-        }
-        let x = scale.x(number as u64 * 1_000_000 + 500_000);
-        let y = base - PLOT * (value(second).max(1_000) as f64 / 1e3).log10() / decades;
-        let _ = write!(path, "{}{x:.1} {y:.1} ", if is_drawn { 'L' } else { 'M' });
-        is_drawn = true;
-    }
-    let _ = writeln!(svg, "<path d=\"{path}\" style=\"fill:none;{style};stroke-width:1.5\"/>");
-}
-
-fn label(svg: &mut String, y: f64, text: &str) {
-    let _ = write!(svg, "<text x=\"{:.0}\" y=\"{y:.1}\" text-anchor=\"end\">{}</text>", LEFT - 4.0, escape(text));
+fn time_label(seconds: &f64) -> String {
+    format!("{} s", (seconds * 10.0).round() / 10.0)
 }
 
 /// Renders operations as horizontal bars over time, one per row. Overlapping operations may have taken effect in either
@@ -176,45 +150,49 @@ pub(super) fn operations(events: &[Event], witnesses: &[usize]) -> String {
     let charted: Vec<(usize, &Event)> =
         witnesses.iter().take(OPERATIONS_MAX).filter_map(|index| Some((*index, events.get(*index)?))).collect();
     let Some(start) = charted.iter().map(|(_, event)| event.started_us).min() else { return String::new() };
-    let latest = charted.iter().map(|(_, event)| event.ended_us.unwrap_or(event.started_us)).max().unwrap_or(start);
-    let span = (latest - start).max(1) as f64;
-    let row = 36.0;
-    let height = row * charted.len() as f64 + 8.0;
-    let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-label=\"operations\">\n");
-    for (number, (index, event)) in charted.iter().enumerate() {
-        let (left, right) = (10.0, WIDTH - 10.0);
-        let x = |at: u64| left + (right - left) * at.saturating_sub(start) as f64 / span;
-        let from = x(event.started_us);
-        let to = event.ended_us.map_or(right, x).max(from + 2.0);
-        let color = if event.answer().is_some() { "--good" } else { "--bad" };
-        let y = row * number as f64 + 6.0;
-        let _ = writeln!(
-            svg,
-            "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"12\" style=\"fill:var({color})\"/>\
-             <text x=\"{left}\" y=\"{:.1}\">#{index} client {}: {}</text>",
-            to - from,
-            y + 24.0,
-            event.client,
-            escape(&history::operation(event))
-        );
-    }
-    svg.push_str("</svg>\n");
-    svg
+    let x = |at_us: u64| at_us.saturating_sub(start) as f64;
+    let end = charted.iter().map(|(_, event)| x(event.ended_us.unwrap_or(event.started_us))).fold(1.0, f64::max);
+    render("operations", OPERATION_HEIGHT * charted.len() as u32 + 2 * PLOT_MARGIN, |area| {
+        let mut chart =
+            ChartBuilder::on(area).margin(PLOT_MARGIN).build_cartesian_2d(0.0..end, charted.len() as f64..0.0)?;
+        for (row, (index, event)) in (0..).map(f64::from).zip(&charted) {
+            let (from, to) = visible(x(event.started_us), event.ended_us.map_or(end, x), end);
+            let color = if event.answer().is_some() { GREEN } else { RED };
+            chart.draw_series([Rectangle::new([(from, row), (to, row + 0.33)], color.filled())])?;
+            let text = format!("#{index} client {}: {}", event.client, history::operation(event));
+            chart.draw_series([Text::new(text, (0.0, row + 0.45), FONT)])?;
+        }
+        Ok(())
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{record::Observation, report::html, verdict::tests::valid_run};
 
     #[test]
     fn latency_equal_to_the_highest_axis_label_is_drawn_at_the_top_of_the_chart() {
         // A p99 of 1 ms is drawn at the bottom of the plot, and a p99 equal to the highest axis label at the top.
-        for (p99_us, top_label, y) in [(1_000, ">10 ms<", PLOT), (10_000, ">10 ms<", 0.0), (100_000, ">100 ms<", 0.0)] {
+        for (p99_us, top_label, y) in [(1_000, "10 ms", 125), (10_000, "10 ms", 10), (100_000, "100 ms", 10)] {
             let second = Second { succeeded: 1, p50_us: 1_000, p99_us, ..Second::default() };
-            let mut svg = String::new();
-            latencies(&mut svg, &[second], &Scale { end_us: 1e6 }, PLOT + GAP);
-            assert!(svg.contains(top_label), "{svg}");
-            assert!(svg.contains(&format!(" {:.1} ", y + GAP)), "{svg}");
+            let svg = render("latency", PLOT_HEIGHT, |area| latencies(area, &[second], 1.0));
+            assert!(svg.lines().any(|line| line == top_label), "{svg}");
+            assert!(svg.lines().any(|line| line.contains("--warning") && line.contains(&format!(",{y} "))), "{svg}");
         }
+    }
+
+    #[test]
+    fn timeline_of_an_hour_shows_a_short_fault_and_has_only_the_colours_of_the_page() {
+        let svg = timeline(&valid_run(), &vec![Second { succeeded: 1, ..Second::default() }; 3_600]);
+        assert!(svg.contains("fill=\"var(--bad)\"") && !svg.contains("width=\"0\"") && !svg.contains("\"#"), "{svg}");
+    }
+
+    #[test]
+    fn faults_and_leader_changes_are_described_below_the_timeline_which_has_no_tooltips() {
+        let seen = Observation { leader_changes: vec!["node 3 leads".to_owned()], ..Observation::default() };
+        let page = html(&RunRecord { observations: vec![seen], ..valid_run() });
+        let (_, below) = page.split_once("</svg>").expect("the page has a chart");
+        assert!(below.contains("kill -9 of node 2") && below.contains("0 s: node 3 leads"), "{below}");
     }
 }
