@@ -63,7 +63,7 @@ pub struct RunArgs {
     /// Random seed for the fault schedule and the clients' operations
     #[arg(long, value_name = "NUMBER")]
     pub seed: Option<u64>,
-    /// Write a single-page HTML report to this file
+    /// Write an HTML report to this file, and Porcupine's pictures of violations next to it
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
     /// Stream the history to this file as JSON lines

@@ -72,12 +72,13 @@ fn check_history_file(path: &Path) -> Result<ExitCode, Error> {
         let Some(workload) = stator_workloads::by_name(name, &prefix) else { continue };
         let instance =
             WorkloadInstance { name: name.to_owned(), prefix: format!("{prefix}{name}"), workload: workload.into() };
-        let result = check_workload(&instance, &events);
+        let result = check_workload(&instance, &events).result;
         println!("{name}: {} violations, {} undecided", result.violations.len(), result.undecided.len());
         for violation in &result.violations {
             println!("  {}: {}", violation.property, violation.explanation);
         }
         result.undecided.iter().for_each(|reason| println!("  undecided: {reason}"));
+        result.stats.iter().for_each(|(name, value)| println!("  {name}: {value}"));
         counts.push((result.violations.len(), result.undecided.len()));
     }
     Ok(ExitCode::from(exit_code(&counts)))

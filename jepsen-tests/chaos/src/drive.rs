@@ -1,10 +1,10 @@
 //! Drives the clients. Each client runs steps of one workload at a fixed rate until it is stopped.
 
-use crate::rng::SharedRng;
+use crate::{porcupine, record::WorkloadResult, rng::SharedRng};
 use stator_workloads::{
     client::{BoxFuture, Client},
     history::{Event, History},
-    workload::{CheckResult, ClientContext, Session, Workload},
+    workload::{ClientContext, Session, Workload},
 };
 use std::{
     sync::{
@@ -142,7 +142,7 @@ impl ClientLoop {
 
 /// Checks the events that belong to one workload, selected by table name prefix. The witnesses (events that demonstrate
 /// a violation) are returned as indexes into the full history.
-pub fn check_workload(instance: &WorkloadInstance, events: &[Event]) -> CheckResult {
+pub fn check_workload(instance: &WorkloadInstance, events: &[Event]) -> WorkloadResult {
     let own: Vec<(usize, Event)> = events
         .iter()
         .enumerate()
@@ -154,5 +154,6 @@ pub fn check_workload(instance: &WorkloadInstance, events: &[Event]) -> CheckRes
     for violation in &mut result.violations {
         violation.witnesses = violation.witnesses.iter().filter_map(|index| indexes.get(*index).copied()).collect();
     }
-    result
+    let visualizations = porcupine::cross_check(&mut result);
+    WorkloadResult { workload: instance.name.clone(), result, visualizations }
 }

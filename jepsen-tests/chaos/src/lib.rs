@@ -21,6 +21,7 @@ pub mod leftovers;
 pub mod namespace;
 mod nemesis;
 mod observer;
+mod porcupine;
 mod power;
 mod preload;
 pub mod process;

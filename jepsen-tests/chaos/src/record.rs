@@ -78,6 +78,15 @@ pub struct WorkloadResult {
     /// The checker's result. It identifies the events that demonstrate a violation by their indexes in the full
     /// history.
     pub result: CheckResult,
+    pub visualizations: Vec<Visualization>,
+}
+
+/// Porcupine's picture of a register history that is not linearizable.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Visualization {
+    pub key: String,
+    /// A complete page, with scripts.
+    pub html: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

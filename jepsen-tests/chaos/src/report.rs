@@ -1,17 +1,24 @@
-//! Renders a run as a self-contained HTML page, without scripts, external fonts or external images.
+//! Renders a run as a self-contained HTML page, without scripts, external fonts or external images. Porcupine's
+//! pictures need scripts, so they are separate files.
 
 mod chart;
 pub(crate) mod history;
 
 use crate::{
-    record::{FaultRecord, RunRecord},
+    error::Error,
+    record::{FaultRecord, RunRecord, Visualization, WorkloadResult},
     timeline::{Availability, between, during, seconds},
     verdict::{Check, Verdict, checks, worst},
 };
-use std::fmt::Write;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use std::{
+    fmt::Write,
+    fs,
+    path::{Path, PathBuf},
+};
 
 /// Replaces the characters that are special in HTML with entities.
-pub(crate) fn escape(text: &str) -> String {
+fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -27,9 +34,9 @@ pub(crate) fn escape(text: &str) -> String {
 
 const STYLE: &str = "
 :root { color-scheme: light dark; --ink: #1b1f24; --paper: #fff; --faint: #6a737d; --line: #d8dee4; --soft: #f4f6f8;
-  --good: #1a7f37; --bad: #c3222f; --warning: #9a6700; --fault: #c3222f; }
+  --good: #1a7f37; --bad: #c3222f; --warning: #9a6700; }
 @media (prefers-color-scheme: dark) { :root { --ink: #e6edf3; --paper: #0d1117; --faint: #8b949e; --line: #30363d;
-  --soft: #161b22; --good: #3fb950; --bad: #ff7b72; --warning: #d29922; --fault: #ff7b72; } }
+  --soft: #161b22; --good: #3fb950; --bad: #ff7b72; --warning: #d29922; } }
 body { font: 15px/1.5 system-ui, sans-serif; color: var(--ink); background: var(--paper); max-width: 68rem;
   margin: 2rem auto; padding: 0 1rem; }
 h1 { font-size: 1.6rem; } h2 { font-size: 1.15rem; margin-top: 2.2rem; }
@@ -42,8 +49,23 @@ pre { background: var(--soft); padding: .8rem; overflow-x: auto; white-space: pr
 svg text { font: 11px system-ui, sans-serif; fill: var(--ink); } li { margin: .2rem 0; }
 ";
 
-/// Renders the HTML report of a run.
-pub fn html(record: &RunRecord) -> String {
+/// Writes the report to `path`, and Porcupine's pictures next to it.
+pub fn write(record: &RunRecord, path: &Path) -> Result<(), Error> {
+    let write = |path: &Path, text: &str| fs::write(path, text).map_err(Error::io(format!("write {}", path.display())));
+    write(path, &html(record, path))?;
+    record
+        .workload_results
+        .iter()
+        .flat_map(|result| visualizations(result, path))
+        .try_for_each(|(path, visualization)| write(&path, &visualization.html))
+}
+
+/// Returns a workload's pictures with their paths, such as `report.register-1.html` for `report.html`.
+fn visualizations<'a>(result: &'a WorkloadResult, report: &Path) -> impl Iterator<Item = (PathBuf, &'a Visualization)> {
+    (1..).map(|number| report.with_extension(format!("{}-{number}.html", result.workload))).zip(&result.visualizations)
+}
+
+fn html(record: &RunRecord, path: &Path) -> String {
     let checks = checks(record);
     let verdict = worst(&checks);
     let mut page = String::new();
@@ -57,7 +79,7 @@ pub fn html(record: &RunRecord) -> String {
     );
     summary(&mut page, record);
     checks_table(&mut page, &checks);
-    violations(&mut page, record);
+    violations(&mut page, record, path);
     page.push_str("<h2>Timeline</h2>\n");
     page.push_str(&chart::timeline(record, &seconds(&record.events)));
     faults_table(&mut page, record);
@@ -120,8 +142,13 @@ fn checks_table(page: &mut String, checks: &[Check]) {
     page.push_str("</table>\n");
 }
 
-fn violations(page: &mut String, record: &RunRecord) {
+fn violations(page: &mut String, record: &RunRecord, report: &Path) {
     for workload_result in &record.workload_results {
+        for (path, visualization) in visualizations(workload_result, report) {
+            let link = percent_encode(path.file_name().unwrap_or_default().as_encoded_bytes(), NON_ALPHANUMERIC);
+            let (key, workload) = (escape(&visualization.key), escape(&workload_result.workload));
+            let _ = writeln!(page, "<p><a href=\"{link}\">Porcupine's picture of {key}</a> (workload {workload})</p>");
+        }
         for violation in &workload_result.result.violations {
             let _ = write!(
                 page,
@@ -262,7 +289,7 @@ mod tests {
         };
         record.events = (0..2_000).map(get).collect();
         record.workload_results[0].result.add_violation("linearizable", "7 < 8 & yet".to_owned(), vec![500, 501]);
-        let page = html(&record);
+        let page = html(&record, Path::new("report.html"));
         for expected in
             ["INVALID", "kill -9 of node 2", "linearizable", "7 &lt; 8 &amp; yet", "&lt;b&gt;bold&lt;/b&gt;"]
         {
@@ -281,6 +308,6 @@ mod tests {
     fn report_of_a_run_without_operations_has_the_verdict_unknown() {
         let mut record = valid_run();
         (record.faults, record.duration_us) = (Vec::new(), 0);
-        assert!(html(&record).contains("Verdict: <span class=\"unknown\">unknown"));
+        assert!(html(&record, Path::new("report.html")).contains("Verdict: <span class=\"unknown\">unknown"));
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     nemesis::Nemesis,
     observer::observe,
     process::stator_program,
-    record::{Ending, FaultRecord, FinalChecks, Observation, RunRecord, WorkloadResult},
+    record::{Ending, FaultRecord, FinalChecks, Observation, RunRecord},
     regions::{RegionClients, link},
     report,
     rng::SharedRng,
@@ -385,9 +385,7 @@ async fn execute(arguments: &RunArgs, config: RunConfig) -> Result<RunRecord, Er
         notes.push(format!("the history file is incomplete: {error}"));
     }
     let events = history.events();
-    let workload_results = instances
-        .iter()
-        .map(|instance| WorkloadResult { workload: instance.name.clone(), result: check_workload(instance, &events) });
+    let workload_results = instances.iter().map(|instance| check_workload(instance, &events));
     Ok(RunRecord {
         command: command(arguments, config.seed),
         seed: config.seed,
@@ -456,14 +454,12 @@ fn command(arguments: &RunArgs, seed: u64) -> String {
 
 /// Writes the report files, prints the results, and returns the exit code.
 fn report_results(arguments: &RunArgs, record: &RunRecord) -> Result<ExitCode, Error> {
-    let files = [
-        (&arguments.report, report::html(record)),
-        (&arguments.junit, junit::xml(record).map_err(Error::io("format JUnit XML"))?),
-    ];
-    for (path, text) in files {
-        if let Some(path) = path {
-            std::fs::write(path, text).map_err(Error::io(format!("write {}", path.display())))?;
-        }
+    if let Some(path) = &arguments.report {
+        report::write(record, path)?;
+    }
+    if let Some(path) = &arguments.junit {
+        let written = junit::xml(record).and_then(|xml| std::fs::write(path, xml));
+        written.map_err(Error::io(format!("write {}", path.display())))?;
     }
     for (index, fault) in record.faults.iter().enumerate() {
         let found = during(fault, record.faults.get(index + 1), record.duration_us, &record.events);

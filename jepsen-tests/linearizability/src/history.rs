@@ -5,7 +5,7 @@
 pub struct OperationId(pub usize);
 
 /// One operation of one client.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation<C> {
     pub call: C,
     /// Time at which the request was sent, on any clock that all clients share.
@@ -15,7 +15,7 @@ pub struct Operation<C> {
 }
 
 /// All operations on one object, in any order.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct History<C> {
     pub operations: Vec<Operation<C>>,
 }

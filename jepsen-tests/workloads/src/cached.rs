@@ -64,12 +64,13 @@ impl Workload for Cached {
             let of_table = history.iter().enumerate().filter(|(_, event)| table_of(&event.operation) == Some(table));
             let (event_indexes, events): (Vec<usize>, Vec<Event>) =
                 of_table.map(|(at, event)| (at, event.clone())).unzip();
-            let CheckResult { violations, undecided, stats } = part.check(&events);
+            let CheckResult { violations, undecided, stats, registers } = part.check(&events);
             result.violations.extend(violations.into_iter().map(|mut violation| {
                 violation.witnesses.iter_mut().for_each(|at| *at = event_indexes[*at]);
                 violation
             }));
             result.undecided.extend(undecided);
+            result.registers.extend(registers);
             result
                 .stats
                 .extend(stats.into_iter().map(|(name, value)| (format!("{level:?} {name}").to_lowercase(), value)));

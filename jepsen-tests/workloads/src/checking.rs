@@ -3,9 +3,12 @@
 use crate::{
     client::{Answer, Failure, Item, Value},
     history::Event,
-    workload::{CheckResult, Workload},
+    workload::{CheckResult, CheckedRegister, Workload},
 };
-use stator_linearizability::{History, Model, Verdict, check};
+use stator_linearizability::{
+    History, Model, Verdict, check,
+    register::{Call, Register},
+};
 use std::{collections::BTreeMap, fmt::Debug};
 
 /// Step limit of the linearizability search for one key.
@@ -61,13 +64,21 @@ impl<C: Debug> PerObject<C> {
         event_indexes.push(at);
     }
 
-    /// Checks that each object's history is linearizable, and reports failures as violations of `property`.
-    pub fn check<M: Model<Call = C>>(&self, model: &M, property: &'static str, result: &mut CheckResult) {
+    /// Checks that each object's history is linearizable, and reports failures as violations of `property`. Returns
+    /// whether each is, in the order of their names, or `None` at the step limit.
+    pub fn check<M: Model<Call = C>>(
+        &self,
+        model: &M,
+        property: &'static str,
+        result: &mut CheckResult,
+    ) -> Vec<Option<bool>> {
+        let mut verdicts = Vec::new();
         for (object, (history, event_indexes)) in &self.objects {
-            match check(model, history, CHECK_STEPS_MAX) {
-                Verdict::Linearizable(_) => {}
+            verdicts.push(match check(model, history, CHECK_STEPS_MAX) {
+                Verdict::Linearizable(_) => Some(true),
                 Verdict::Unknown { steps } => {
                     result.undecided.push(format!("{property}: no result for {object} after {steps} search steps"));
+                    None
                 }
                 Verdict::Violation { prefix, stuck } => {
                     let calls: Vec<String> =
@@ -82,8 +93,20 @@ impl<C: Debug> PerObject<C> {
                     let last = prefix.iter().rev().take(3).rev();
                     let witnesses = last.chain(&stuck).map(|id| event_indexes[id.0]).collect();
                     result.add_violation(property, explanation, witnesses);
+                    Some(false)
                 }
-            }
+            });
+        }
+        verdicts
+    }
+}
+
+impl PerObject<Call> {
+    /// Like [`check`](Self::check), and also stores the histories in [`CheckResult::registers`].
+    pub fn check_registers(self, property: &'static str, result: &mut CheckResult) {
+        let verdicts = self.check(&Register, property, result);
+        for ((key, (history, _)), is_linearizable) in self.objects.into_iter().zip(verdicts) {
+            result.registers.push(CheckedRegister { key, history, is_linearizable });
         }
     }
 }

@@ -39,7 +39,9 @@ pub use client::{
     Padding, PageSource, Record, Shape, Shard, TransactItem, Value,
 };
 pub use history::{Counts, Event, History, Line};
-pub use workload::{CacheConsistency, CheckResult, ClientContext, Session, Violation, Workload, create_tables};
+pub use workload::{
+    CacheConsistency, CheckResult, CheckedRegister, ClientContext, Session, Violation, Workload, create_tables,
+};
 
 /// Names of all workloads that need only one cluster. The workload [`regions::NAME`] needs two and is not listed.
 pub const NAMES: [&str; 17] = [

@@ -11,7 +11,7 @@ use crate::{
     keys::Keys,
     workload::{CheckResult, Session, Workload},
 };
-use stator_linearizability::register::{Call, Register};
+use stator_linearizability::register::Call;
 use std::{
     collections::BTreeMap,
     sync::{Mutex, PoisonError},
@@ -93,7 +93,7 @@ impl Workload for Registers {
                 registers.add(object, at, event, call);
             }
         }
-        registers.check(&Register, "an item is linearizable", &mut result);
+        registers.check_registers("an item is linearizable", &mut result);
         result
     }
 }

@@ -8,7 +8,6 @@ use crate::{
     registers::call,
     workload::{CheckResult, Session, Workload},
 };
-use stator_linearizability::register::Register;
 use std::collections::BTreeMap;
 
 pub struct SignUps {
@@ -75,7 +74,7 @@ impl Workload for SignUps {
             }
             names.add(name, at, event, call);
         }
-        names.check(&Register, "claims and reads of a name are linearizable", &mut result);
+        names.check_registers("claims and reads of a name are linearizable", &mut result);
         result
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     },
     history::{Event, History},
 };
+use stator_linearizability::register::Call;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -167,6 +168,17 @@ pub struct CheckResult {
     pub undecided: Vec<String>,
     /// Measurements by name. The name includes the unit.
     pub stats: BTreeMap<String, f64>,
+    /// The histories that were checked as registers, for a harness that has a second checker.
+    pub registers: Vec<CheckedRegister>,
+}
+
+/// The operations on one key, and the verdict of `stator-linearizability`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CheckedRegister {
+    pub key: String,
+    pub history: stator_linearizability::History<Call>,
+    /// `None` if the search reached its step limit.
+    pub is_linearizable: Option<bool>,
 }
 
 /// A violation of a property that the database must guarantee.

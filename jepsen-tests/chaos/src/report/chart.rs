@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn faults_and_leader_changes_are_described_below_the_timeline_which_has_no_tooltips() {
         let seen = Observation { leader_changes: vec!["node 3 leads".to_owned()], ..Observation::default() };
-        let page = html(&RunRecord { observations: vec![seen], ..valid_run() });
+        let page = html(&RunRecord { observations: vec![seen], ..valid_run() }, "report.html".as_ref());
         let (_, below) = page.split_once("</svg>").expect("the page has a chart");
         assert!(below.contains("kill -9 of node 2") && below.contains("0 s: node 3 leads"), "{below}");
     }

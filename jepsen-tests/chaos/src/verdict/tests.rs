@@ -22,7 +22,11 @@ pub(crate) fn valid_run() -> RunRecord {
         faults_requested: vec!["kill".to_owned()],
         faults: vec![fault],
         observations: Vec::new(),
-        workload_results: vec![WorkloadResult { workload: "register".to_owned(), result: CheckResult::default() }],
+        workload_results: vec![WorkloadResult {
+            workload: "register".to_owned(),
+            result: CheckResult::default(),
+            visualizations: Vec::new(),
+        }],
         final_checks: Some(FinalChecks::default()),
         notes: Vec::new(),
     }
