@@ -53,7 +53,7 @@ impl Modules {
     /// Creates an empty cache of at most `bytes_max` bytes. Evicted modules that are still in use do not count.
     pub fn new(bytes_max: usize) -> wasmtime::Result<Modules> {
         let mut config = Config::new();
-        config.epoch_interruption(true).max_wasm_stack(STACK_BYTES);
+        config.epoch_interruption(true).max_wasm_stack(STACK_BYTES).async_stack_size(2 * STACK_BYTES);
         let engine = Engine::new(&config)?;
         let mut linker = Linker::new(&engine);
         wasi::define(&mut linker)?;
@@ -124,20 +124,18 @@ impl Modules {
         let start = module.get_export(START).and_then(|export| export.func().cloned());
         let is_command = start.is_some_and(|start| start.params().len() == 0 && start.results().len() == 0);
         wasmtime::ensure!(is_command, "the module is not a WASI command: it exports no function {START}");
-        let mut linker = self.linker.clone();
-        wasi::define_unsupported(&mut linker, &module)?;
         let image = module.image_range();
         let bytes = image.end as usize - image.start as usize;
-        Ok(Program { ready: linker.instantiate_pre(&module)?, name: name.to_owned(), bytes })
+        Ok(Program { ready: self.linker.instantiate_pre(&module)?, name: name.to_owned(), bytes })
     }
 }
 
 impl Program {
     /// Instantiates the WebAssembly module and runs it until it exits.
-    pub fn run(&self, store: &mut Store<Host>) -> wasmtime::Result<()> {
-        let instance = self.ready.instantiate(&mut *store)?;
+    pub async fn run(&self, store: &mut Store<Host>) -> wasmtime::Result<()> {
+        let instance = self.ready.instantiate_async(&mut *store).await?;
         let start = instance.get_typed_func::<(), ()>(&mut *store, START)?;
-        match start.call(store, ()) {
+        match start.call_async(store, ()).await {
             Err(error) if error.downcast_ref() == Some(&Stop::Exit(0)) => Ok(()),
             ended => ended,
         }

@@ -4,6 +4,7 @@ use super::{
     host::{Host, MemoryLimiter, Stop, event_variables},
     modules::Program,
     start_thread,
+    wasi::{self, Output},
 };
 use crate::{
     exchange::{Event, EventResult, Exchange, Exit},
@@ -12,10 +13,12 @@ use crate::{
     pool::Lease,
     runtime_api::RESPONSE_MAX,
 };
+use parking_lot::Mutex;
 use stator_environment::Environment;
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 use wasmtime::{Store, Trap, UpdateDeadline};
+use wasmtime_wasi::{p1::WasiP1Ctx, p2::pipe::MemoryInputPipe};
 
 /// Interval between attempts to interrupt a cancelled WebAssembly module, repeated until the module has stopped.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(10);
@@ -27,8 +30,7 @@ pub(crate) struct Worker {
     log: Arc<InstanceLog>,
     memory: Arc<MemoryUsage>,
     memory_mb: u32,
-    /// Environment variables in the form `NAME=value`.
-    variables: Vec<String>,
+    variables: Vec<(String, String)>,
     environment: Environment,
     lease: Arc<Lease>,
 }
@@ -42,7 +44,7 @@ impl Worker {
             log: instance.log.clone(),
             memory: instance.memory.clone(),
             memory_mb: instance.deployment.memory_mb,
-            variables: variables.into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
+            variables: variables.into_iter().collect(),
             environment: instance.environment.clone(),
             lease: instance.lease.clone(),
         };
@@ -80,34 +82,54 @@ impl Worker {
         }
     }
 
+    /// Connects standard input to the event, standard output to `response`, and standard error to the log.
+    fn wasi_context(&self, event: &Event, response: Arc<Mutex<Vec<u8>>>) -> WasiP1Ctx {
+        let respond = move |bytes: &[u8]| {
+            let mut response = response.lock();
+            if response.len() + bytes.len() > RESPONSE_MAX {
+                return Err(Stop::TooLarge);
+            }
+            response.extend_from_slice(bytes);
+            Ok(())
+        };
+        let (log, stop_token) = (self.log.clone(), self.lease.stop_token().clone());
+        let print = move |bytes: &[u8]| {
+            log.print(bytes);
+            if stop_token.is_cancelled() { Err(Stop::Cancelled) } else { Ok(()) }
+        };
+        wasi::builder(self.environment.clock.clone())
+            .arg(&self.program.name)
+            .envs(&event_variables(event))
+            .envs(&self.variables)
+            .stdin(MemoryInputPipe::new(event.payload.clone()))
+            .stdout(Output(Arc::new(respond)))
+            .stderr(Output(Arc::new(print)))
+            .build_p1()
+    }
+
     /// Runs a fresh instance of the module for one event.
     fn run(&self, event: &Event, runtime: &Handle) -> Result<EventResult, Exit> {
         let stop_token = self.lease.stop_token().clone();
-        let host = Host {
-            arguments: vec![self.program.name.clone()],
-            variables: event_variables(event).chain(self.variables.iter().cloned()).collect(),
-            event: event.payload.clone(),
-            response: Vec::new(),
-            log: self.log.clone(),
-            environment: self.environment.clone(),
-            stop_token: stop_token.clone(),
-            runtime: runtime.clone(),
-            memory: MemoryLimiter::new(self.memory_mb),
-        };
+        let response = Arc::default();
+        let host =
+            Host { wasi: self.wasi_context(event, Arc::clone(&response)), memory: MemoryLimiter::new(self.memory_mb) };
         let mut store = Store::new(self.program.engine(), host);
         store.limiter(|host| &mut host.memory);
+        store.set_hostcall_fuel(wasi::CALL_BYTES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_callback(move |_| {
             if stop_token.is_cancelled() { Err(Stop::Cancelled.into()) } else { Ok(UpdateDeadline::Continue(1)) }
         });
-        let ended = self.program.run(&mut store);
-        let host = store.into_data();
+        // The epoch interrupts a module that computes. Dropping the future stops one that sleeps.
+        let ended = runtime.block_on(self.lease.stop_token().run_until_cancelled(self.program.run(&mut store)));
+        let ended = ended.unwrap_or_else(|| Err(Stop::Cancelled.into()));
+        let (host, response) = (store.into_data(), std::mem::take(&mut *response.lock()));
         self.memory.record_module_usage(host.memory.peak_bytes, ended.is_err() && host.memory.refused);
-        let Err(error) = ended else { return Ok(EventResult::Response(host.response.into())) };
+        let Err(error) = ended else { return Ok(EventResult::Response(response.into())) };
         match error.downcast_ref() {
             // A module that prints an error object and exits with a failure is treated like a handler that raised an
             // error.
-            Some(Stop::Exit(_)) if is_error_object(&host.response) => Ok(EventResult::Error(host.response.into())),
+            Some(Stop::Exit(_)) if is_error_object(&response) => Ok(EventResult::Error(response.into())),
             Some(Stop::Exit(code)) => Err(Exit::Code(*code)),
             Some(Stop::TooLarge) => Ok(EventResult::TooLarge(RESPONSE_MAX)),
             Some(Stop::Cancelled) => Err(Exit::Signal(libc::SIGKILL)),

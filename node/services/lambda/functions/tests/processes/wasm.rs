@@ -113,13 +113,13 @@ async fn module_can_use_clocks_and_random_numbers_but_not_files() {
         &fixture,
         r#"(data (i32.const 16) "01")"#,
         "(local $good i32)
-         (drop (call $clock (i32.const 1) (i64.const 0) (i32.const 100)))
+         (drop (call $clock (i32.const 1) (i64.const 0) (i32.const 96)))
          (i32.store (i32.const 216) (i32.const 1))
          (i64.store (i32.const 224) (i64.const 20000000))
-         (local.set $good (i32.eqz (call $poll (i32.const 200) (i32.const 300) (i32.const 1) (i32.const 116))))
-         (drop (call $clock (i32.const 1) (i64.const 0) (i32.const 108)))
+         (local.set $good (i32.eqz (call $poll (i32.const 200) (i32.const 304) (i32.const 1) (i32.const 116))))
+         (drop (call $clock (i32.const 1) (i64.const 0) (i32.const 104)))
          (local.set $good (i32.and (local.get $good)
-             (i64.ge_u (i64.sub (i64.load (i32.const 108)) (i64.load (i32.const 100))) (i64.const 20000000))))
+             (i64.ge_u (i64.sub (i64.load (i32.const 104)) (i64.load (i32.const 96))) (i64.const 20000000))))
          (drop (call $random (i32.const 120) (i32.const 8)))
          (local.set $good (i32.and (local.get $good) (i64.ne (i64.load (i32.const 120)) (i64.const 0))))
          (local.set $good (i32.and (local.get $good) (i32.eq (i32.const 8) (call $open (i32.const 3) (i32.const 0)
@@ -136,6 +136,8 @@ async fn wasm_function_that_exits_or_traps_returns_a_function_error() {
     let recurses = "(func $deep (call $deep) (call $deep))";
     let cases = [
         ("", "(call $exit (i32.const 3))", "Runtime.ExitError", "exit status 3"),
+        ("", "(call $exit (i32.const 255))", "Runtime.ExitError", "exit status 255"),
+        ("", "(drop (call $random (i32.const 0) (i32.const 1048577)))", "Runtime.ExitError", "exceeds limit 1048576"),
         ("", "unreachable", "Runtime.ExitError", "wasm `unreachable` instruction executed"),
         (recurses, "(call $deep)", "Runtime.ExitError", "call stack exhausted"),
         ("", "(i32.store (i32.const -8) (i32.const 1))", "Runtime.ExitError", "out of bounds memory access"),
@@ -188,7 +190,7 @@ async fn looping_or_sleeping_module_is_stopped_at_the_timeout() {
     let fixture = Fixture::new();
     // Test both an infinite loop and a one-hour sleep.
     let waits = "(i32.store (i32.const 216) (i32.const 1)) (i64.store (i32.const 224) (i64.const 3600000000000))
-        (drop (call $poll (i32.const 200) (i32.const 300) (i32.const 1) (i32.const 116)))";
+        (drop (call $poll (i32.const 200) (i32.const 304) (i32.const 1) (i32.const 116)))";
     for start in ["(loop (br 0))", waits] {
         let mut endless = deploy(&fixture, "", start);
         endless.timeout = Duration::from_secs(1);
@@ -201,6 +203,40 @@ async fn looping_or_sleeping_module_is_stopped_at_the_timeout() {
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &fixture.registry).unwrap();
     assert!(text.contains("stator_functions_instances 0\n"), "{text}");
+}
+
+#[tokio::test]
+async fn wasi_call_accepts_the_largest_response_and_refuses_a_buffer_above_the_limit() {
+    let fixture = Fixture::new();
+    // This module exits with the error number of one write.
+    let writes = |bytes: usize| {
+        let start = format!(
+            "(drop (memory.grow (i32.const 200))) (i32.store (i32.const 4) (i32.const {bytes}))
+             (call $exit (call $fd_write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))"
+        );
+        deploy(&fixture, "", &start)
+    };
+    let outcome = fixture.invoke(&writes(6 << 20), "{}").await.outcome;
+    assert!(matches!(outcome, Outcome::Succeeded { payload } if payload.len() == 6 << 20));
+    let (_, message) = error_of(&fixture.invoke(&writes(11 << 20), "{}").await);
+    assert!(message.ends_with("exit status 48"), "expected ENOMEM: {message}");
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn module_that_imports_socket_calls_runs_and_gets_ebadf() {
+    let fixture = Fixture::new();
+    for (name, parameters) in [("accept", 3), ("recv", 6), ("send", 5), ("shutdown", 2)] {
+        let (types, arguments) = (" i32".repeat(parameters), " (i32.const 1)".repeat(parameters));
+        let text = format!(
+            r#"(module (import "wasi_snapshot_preview1" "sock_{name}" (func $socket (param {types}) (result i32)))
+               {PRELUDE} (func (export "_start") (call $exit (call $socket {arguments}))))"#
+        );
+        let calls = fixture.deploy("provided.wasm", "main", &[("main.wasm", wat::parse_str(text).unwrap(), false)]);
+        let (_, message) = error_of(&fixture.invoke(&calls, "{}").await);
+        assert!(message.ends_with("exit status 8"), "{name}: {message}");
+    }
+    fixture.close().await;
 }
 
 #[tokio::test]
