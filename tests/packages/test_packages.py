@@ -110,7 +110,7 @@ def test_service_keeps_its_data_through_crash_reboot_upgrade_and_package_purge(m
 
 # The sizes with WebAssembly and Parquet, rounded up. docs/design/build.md says what they consist of.
 @pytest.mark.parametrize(
-    ("pattern", "megabytes"), [("*.deb", 27), ("*.whl", 38), ("*.tgz", 38), ("*.tar.gz", 38), ("*.oci.tar", 122)]
+    ("pattern", "megabytes"), [("*.deb", 27), ("*.whl", 38), ("*.tgz", 38), ("*.tar.gz", 38), ("*.oci.tar", 114)]
 )
 def test_package_size_is_within_limit(pattern, megabytes):
     assert packaged(pattern).stat().st_size <= megabytes * 1_000_000
