@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import socket
 import urllib.error
 import urllib.request
@@ -89,6 +90,45 @@ def test_200_clients_reading_12_mb_each_stay_within_memory_limit(tmp_path, nodes
             assert all(read.result() for read in reads)
         assert max(map(peak_resident_bytes, cluster.nodes)) <= 512 * MIB
         wait_until(lambda: cluster.metric("stator_gateway_reply_bytes") == 0, 120, "all stalled replies to be released")
+
+
+@pytest.mark.slow
+@pytest.mark.serial
+def test_follower_applies_a_committed_backlog_of_2_gb_within_memory_limit(tmp_path):
+    cluster, updates = clusters.start(clusters.three_nodes(tmp_path, "--partitions", "1")), 2 * 10**9 // len(TEXT)
+    update = {"TableName": "large", "Key": KEYS[0], "UpdateExpression": "SET n = :n"}
+    client, node = cluster.client(attempts_max=10), cluster.nodes[2]
+
+    def count(metric):
+        return sum(map(int, re.findall(rf"^stator_{metric} (\d+)", node.metrics(), re.MULTILINE)))
+
+    def wait_until_applied(entries):
+        wait_until(lambda: count("replica_entries_applied_total") >= entries, 900, "the entries to be applied")
+
+    try:
+        create_table(client, "large")
+        client.put_item(TableName="large", Item=KEYS[0] | {"text": {"S": TEXT}})
+        wait_until_applied(1)
+        node.stop()
+        shutil.copytree(node.data / "rows", tmp_path / "rows")
+        node.start().wait_ready()
+        # The log entry of an update has the whole item.
+        for number in range(updates):
+            client.update_item(**update, ExpressionAttributeValues={":n": {"N": str(number)}})
+        wait_until_applied(updates)
+        node.stop()
+        # With its old rows, the node has all updates only in its log.
+        shutil.rmtree(node.data / "rows")
+        shutil.move(tmp_path / "rows", node.data)
+        assert sum(file.stat().st_size for file in node.data.rglob("*")) >= 2 * 10**9
+        node.start().wait_ready(900)
+        wait_until_applied(updates)
+        assert count("consensus_snapshots_received_total") == 0
+        print(f"peak: {peak_resident_bytes(node) // MIB} MiB")
+        assert peak_resident_bytes(node) <= 512 * MIB
+    finally:
+        cluster.kill()
+        shutil.rmtree(tmp_path)
 
 
 def test_full_stream_throttles_writes_and_makes_status_degraded(tmp_path):

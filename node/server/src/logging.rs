@@ -24,8 +24,10 @@ pub fn is_json() -> bool {
 /// Initializes logging for the whole process. `level_default` applies if `--log-level` is not set.
 pub fn start(logs: &Logs, level_default: &str) -> Result<(), ServerError> {
     let level = logs.log_level.as_deref().unwrap_or(level_default);
+    // openraft logs each failed message of each group. Its fatal errors are logged as failures of the replica.
+    let levels = if level.contains("openraft") { level.to_owned() } else { format!("openraft=off,{level}") };
     let filter =
-        EnvFilter::try_new(level).map_err(|error| ServerError::Usage(format!("--log-level {level}: {error}")))?;
+        EnvFilter::try_new(levels).map_err(|error| ServerError::Usage(format!("--log-level {level}: {error}")))?;
     // A node can outlive its terminal. Reporting a failed log write to the same closed output would panic.
     let builder = fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
     let (log, is_terminal) = (logs.log, std::io::stderr().is_terminal());

@@ -2,7 +2,8 @@
 
 use crate::{
     LogPosition,
-    encoding::{Payload, PurgeMark, VoteRecord, decode_entry},
+    adapter::{Payload, Proposal},
+    encoding::{PurgeMark, VoteRecord, decode_entry},
 };
 use bytes::Bytes;
 use stator_environment::{DiskError, RaftLog};
@@ -99,7 +100,7 @@ fn check_entry(
     *next = index + 1;
     match decode_entry(index, bytes) {
         Ok(entry) => {
-            let term = entry.position.term;
+            let term = entry.log_id.leader_id.term;
             if term < before.term {
                 findings.push(format!(
                     "entry {index} has term {term}, which is lower than the previous entry's term {}",
@@ -107,7 +108,7 @@ fn check_entry(
                 ));
             }
             *before = LogPosition { term, index };
-            if let Payload::Normal(proposed) = &entry.payload
+            if let Payload::Normal(Proposal(Some(proposed))) = &entry.payload
                 && let Some(finding) = payload(proposed)
             {
                 findings.push(format!("entry {index}: {finding}"));

@@ -4,39 +4,46 @@
 //! notice unnecessary, and the entries of another group can share their message with it. If entries are rare, there is
 //! no delay.
 
-use stator_item::ReplicaId;
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 /// Maximum delay of a commit notice.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// The leaders that have commit notices to send. All times are on the node's monotonic clock.
-#[derive(Default)]
-pub(crate) struct CommitNotices {
-    waiting: BTreeSet<ReplicaId>,
+/// The latest commit notice for each receiving replica. All times are on the node's monotonic clock.
+pub(crate) struct CommitNotices<N> {
+    waiting: BTreeMap<u64, N>,
     due_at: Option<Duration>,
     /// The time of the last round with entries, and the interval since the one before it.
     last_entries: Option<(Duration, Duration)>,
 }
 
-impl CommitNotices {
+impl<N> CommitNotices<N> {
+    pub(crate) fn new() -> Self {
+        CommitNotices { waiting: BTreeMap::new(), due_at: None, last_entries: None }
+    }
+
     pub(crate) fn due_at(&self) -> Option<Duration> {
         self.due_at
     }
 
-    pub(crate) fn delay(&mut self, leader: ReplicaId, now: Duration) {
+    pub(crate) fn delay(&mut self, receiver: u64, notice: N, now: Duration) {
         let interval = self.last_entries.map(|(_, interval)| interval).filter(|interval| *interval <= WAIT_MAX);
         self.due_at.get_or_insert(now + interval.map_or(Duration::ZERO, |interval| WAIT_MAX.min(2 * interval)));
-        self.waiting.insert(leader);
+        self.waiting.insert(receiver, notice);
     }
 
-    /// Returns the leaders whose notices are to be sent in this round. Call this once in every round.
-    pub(crate) fn take_due(&mut self, has_entries: bool, now: Duration) -> BTreeSet<ReplicaId> {
+    /// Drops the notice for `receiver`, because a later append has the commit position.
+    pub(crate) fn cancel(&mut self, receiver: u64) {
+        self.waiting.remove(&receiver);
+    }
+
+    /// Returns the notices that are to be sent in this round. Call this once in every round.
+    pub(crate) fn take_due(&mut self, has_entries: bool, now: Duration) -> BTreeMap<u64, N> {
         if has_entries {
             let interval = self.last_entries.map_or(Duration::MAX, |(last, _)| now.saturating_sub(last));
             self.last_entries = Some((now, interval));
         } else if self.due_at.is_some_and(|due_at| now < due_at) {
-            return BTreeSet::new();
+            return BTreeMap::new();
         }
         self.due_at = None;
         std::mem::take(&mut self.waiting)
@@ -50,12 +57,12 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     /// Returns a notice from time 100 ms, after two rounds with entries that were `interval_ms` apart.
-    fn delayed(interval_ms: u32) -> CommitNotices {
-        let mut notices = CommitNotices::default();
+    fn delayed(interval_ms: u32) -> CommitNotices<()> {
+        let mut notices = CommitNotices::new();
         for at_ms in [99 - interval_ms, 99] {
             notices.take_due(true, at_ms * MS);
         }
-        notices.delay(ReplicaId(1), 100 * MS);
+        notices.delay(1, (), 100 * MS);
         notices
     }
 
@@ -63,7 +70,7 @@ mod tests {
     fn commit_notice_waits_for_two_intervals_between_entries_unless_entries_are_rare() {
         for (interval_ms, due_ms) in [(3, 106), (15, 120), (21, 100)] {
             let mut notices = delayed(interval_ms);
-            notices.delay(ReplicaId(2), 101 * MS);
+            notices.delay(2, (), 101 * MS);
             assert!(notices.take_due(false, (due_ms - 1) * MS).is_empty(), "{interval_ms}");
             assert_eq!((notices.take_due(false, due_ms * MS).len(), notices.due_at()), (2, None));
         }
@@ -71,6 +78,6 @@ mod tests {
 
     #[test]
     fn delayed_commit_notice_joins_the_next_round_with_entries() {
-        assert_eq!(delayed(5).take_due(true, 101 * MS), [ReplicaId(1)].into());
+        assert_eq!(delayed(5).take_due(true, 101 * MS), [(1, ())].into());
     }
 }

@@ -26,9 +26,7 @@ pub(crate) struct Confirmation {
 pub(crate) fn is_recent(replica: &Replica) -> bool {
     let (now, bound) = (replica.node.now(), replica.node.settings.isolation_timeout());
     let is_recent = |at: Duration| now <= at + bound;
-    let is_acknowledged = replica.read(|raft| {
-        raft.as_leader().and_then(|leader| leader.acknowledged_at).is_some_and(is_recent) || raft.leads_alone()
-    });
+    let is_acknowledged = replica.read(|raft| raft.acknowledged_at().is_some_and(is_recent) || raft.leads_alone());
     is_acknowledged == Some(true) || replica.confirmation.polled_at.lock().is_some_and(is_recent)
 }
 
@@ -90,7 +88,7 @@ async fn poll_quiescent_leader(replica: &Replica) -> bool {
     if !replica.quiescence.is_quiescent() || replica.leader_search.is_needed() {
         return false;
     }
-    let state = replica.read(|raft| Some((raft.vote(), raft.applied()?, raft.leader()?)));
+    let state = replica.read(|raft| Some((raft.vote, raft.applied()?, raft.leader()?)));
     let Some((vote, last, (leader, node))) = state.flatten() else { return false };
     let sent_at = replica.node.now();
     let is_confirmed = matches!(leader_search::ask(replica, vote, last, leader, node).await, Ok(Response::Quiescent));
@@ -105,9 +103,9 @@ async fn poll_quiescent_leader(replica: &Replica) -> bool {
 /// poll started.
 async fn poll_quiescent_followers(replica: &Replica) -> bool {
     let state = replica.read(|raft| {
-        let (last, members) = (raft.applied()?, raft.membership().members());
+        let (last, members) = (raft.applied()?, raft.members());
         let is_stable = raft.leads() && raft.is_applied_up_to(last) && !members.changing;
-        is_stable.then(|| (raft.vote(), last, members.voters))
+        is_stable.then(|| (raft.vote, last, members.voters))
     });
     let Some((vote, last, voters)) = state.flatten().filter(|_| replica.quiescence.is_quiescent()) else {
         return false;

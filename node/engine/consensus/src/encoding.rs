@@ -3,10 +3,14 @@
 //!
 //! The entry header is encoded by hand so that payloads are never copied. Everything else is a [`Record`].
 
-use crate::{LogPosition, raft::MembershipRecord};
-use bytes::{BufMut, Bytes, BytesMut};
+use crate::{
+    LogPosition, Member,
+    adapter::{Entry, Membership, Payload, Proposal, StoredMembership},
+};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, decode, first_version};
+use std::collections::{BTreeMap, BTreeSet};
 
 const VERSION: u8 = 1;
 
@@ -32,20 +36,15 @@ pub(crate) fn damaged(record_name: &'static str) -> FormatError {
     FormatError::Damaged { record_name, reason: "the bytes are not a valid encoding".to_owned() }
 }
 
-/// A log entry.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Entry {
-    pub(crate) position: LogPosition,
-    pub(crate) payload: Payload,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Payload {
-    /// The first entry of a leader's term.
-    Blank,
-    /// A proposal for the state machine.
-    Normal(Bytes),
-    Membership(MembershipRecord),
+/// A group's membership as stored in the state machine, the log and snapshots.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MembershipRecord {
+    /// The position of the entry that established the membership. It is `None` inside that entry.
+    pub(crate) position: Option<LogPosition>,
+    /// One set of voters, or several during a membership change (joint consensus).
+    pub(crate) voters: Vec<BTreeSet<u64>>,
+    /// Maps the replica ID of each voter and learner to its node ID.
+    pub(crate) nodes: BTreeMap<u64, u64>,
 }
 
 /// A term and the vote in it. The default is the vote of a replica that has never voted.
@@ -55,14 +54,6 @@ pub(crate) struct VoteRecord {
     pub(crate) candidate: u64,
     /// Whether a quorum voted for the candidate, which makes it the leader of the term.
     pub(crate) elected: bool,
-}
-
-impl VoteRecord {
-    /// Returns whether a replica with the vote `own` may accept this one. Within a term, only the elected leader can
-    /// replace a vote for another candidate.
-    pub(crate) fn supersedes(self, own: VoteRecord) -> bool {
-        self == own || (self.term, self.elected) > (own.term, own.elected)
-    }
 }
 
 /// The marker that a log stores in place of its purged entries.
@@ -75,22 +66,21 @@ pub(crate) enum PurgeMark {
     Installing(LogPosition),
 }
 
-pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
-    let membership;
-    let (kind, body): (u8, &[u8]) = match &entry.payload {
-        Payload::Blank => (KIND_BLANK, &[]),
-        Payload::Normal(bytes) => (KIND_PAYLOAD, bytes),
-        Payload::Membership(members) => {
-            membership = encode(members);
-            (KIND_MEMBERSHIP, &membership)
-        }
+/// Returns an entry's header and body. Its encoding is the two together.
+pub(crate) fn entry_parts(entry: &Entry) -> ([u8; ENTRY_HEADER_BYTES], Bytes) {
+    let (kind, body) = match &entry.payload {
+        Payload::Blank => (KIND_BLANK, Bytes::new()),
+        Payload::Normal(Proposal(bytes)) => (KIND_PAYLOAD, bytes.clone().expect("the proposal should be loaded")),
+        Payload::Membership(membership) => (KIND_MEMBERSHIP, encode_membership(None, membership)),
     };
-    let mut bytes = BytesMut::with_capacity(ENTRY_HEADER_BYTES + body.len());
-    bytes.put_u8(VERSION);
-    bytes.put_u8(kind);
-    bytes.put_u64_le(entry.position.term);
-    bytes.put_slice(body);
-    bytes.freeze()
+    let mut header = [VERSION, kind, 0, 0, 0, 0, 0, 0, 0, 0];
+    header[2..].copy_from_slice(&entry.log_id.leader_id.term.to_le_bytes());
+    (header, body)
+}
+
+pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
+    let (header, body) = entry_parts(entry);
+    [&header[..], &body].concat().into()
 }
 
 /// Decodes a log entry. Its payload is a slice of `bytes`, not a copy.
@@ -99,11 +89,11 @@ pub(crate) fn decode_entry(index: u64, bytes: &Bytes) -> Result<Entry, FormatErr
     let body = bytes.slice(ENTRY_HEADER_BYTES..);
     let payload = match bytes.get(1) {
         Some(&KIND_BLANK) if body.is_empty() => Payload::Blank,
-        Some(&KIND_PAYLOAD) => Payload::Normal(body),
-        Some(&KIND_MEMBERSHIP) => Payload::Membership(decode_membership(&body)?),
+        Some(&KIND_PAYLOAD) => Payload::Normal(Proposal(Some(body))),
+        Some(&KIND_MEMBERSHIP) => Payload::Membership(decode_membership(&body)?.membership().clone()),
         _ => return Err(damaged("log entry")),
     };
-    Ok(Entry { position: LogPosition { term, index }, payload })
+    Ok(Entry { log_id: LogPosition { term, index }.into(), payload })
 }
 
 pub(crate) fn entry_term(bytes: &[u8]) -> Result<u64, FormatError> {
@@ -118,11 +108,25 @@ pub(crate) fn entry_term(bytes: &[u8]) -> Result<u64, FormatError> {
     }
 }
 
-pub(crate) fn decode_membership(bytes: &[u8]) -> Result<MembershipRecord, FormatError> {
-    Some(decode(bytes)?).filter(MembershipRecord::is_valid).ok_or_else(|| damaged(MembershipRecord::NAME))
+pub(crate) fn membership_of(voters: &[Member], learners: &[Member]) -> Membership {
+    let nodes: BTreeMap<u64, u64> = voters.iter().chain(learners).map(|(id, node)| (id.0, node.0)).collect();
+    Membership::new(vec![voters.iter().map(|(id, _)| id.0).collect()], nodes).expect("each voter should have a node")
+}
+
+pub(crate) fn encode_membership(position: Option<LogPosition>, membership: &Membership) -> Bytes {
+    let nodes = membership.nodes().map(|(id, node)| (*id, *node)).collect();
+    encode(&MembershipRecord { position, voters: membership.get_joint_config().clone(), nodes })
+}
+
+/// Fails if a voter has no node or a voter set is empty.
+pub(crate) fn decode_membership(bytes: &[u8]) -> Result<StoredMembership, FormatError> {
+    let MembershipRecord { position, voters, nodes } = decode(bytes)?;
+    let has_empty_set = voters.iter().any(BTreeSet::is_empty);
+    let membership = Membership::new(voters, nodes).ok().filter(|_| !has_empty_set);
+    Ok(StoredMembership::new(position.map(Into::into), membership.ok_or_else(|| damaged(MembershipRecord::NAME))?))
 }
 
 /// Decodes the membership stored in the state machine. Empty input means that none has been stored yet.
-pub(crate) fn decode_stored_membership(bytes: &[u8]) -> Result<MembershipRecord, FormatError> {
-    if bytes.is_empty() { Ok(MembershipRecord::default()) } else { decode_membership(bytes) }
+pub(crate) fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership, FormatError> {
+    if bytes.is_empty() { Ok(StoredMembership::default()) } else { decode_membership(bytes) }
 }

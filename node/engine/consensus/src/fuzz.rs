@@ -2,7 +2,7 @@
 
 use crate::{
     batch,
-    encoding::{decode_entry, decode_stored_membership, encode, encode_entry},
+    encoding::{decode_entry, decode_stored_membership, encode_entry, encode_membership},
     wire::{
         ChunkKind, RequestBody, SnapshotBody, decode_entries, decode_request, decode_snapshot_request, head_is_valid,
         split_chunk,
@@ -33,7 +33,7 @@ pub fn read_message(bytes: &[u8]) {
         );
     }
     if let Ok(stored) = decode_stored_membership(&bytes) {
-        let again = decode_stored_membership(&encode(&stored));
+        let again = decode_stored_membership(&encode_membership(stored.log_id().map(Into::into), stored.membership()));
         assert_eq!(again.as_ref(), Ok(&stored), "the membership changed in an encode/decode round trip");
     }
 }

@@ -2,11 +2,16 @@
 
 use crate::{
     Activity, ConsensusError, Failure, Leadership, Lease, LogPosition, Member, Members, ProposeError, Status,
+    adapter::{Proposal, Proposer, Types, named_leader, submit},
     bootstrap, confirmation, leader_search, members, quiescence,
-    raft::{ProposalResult, Raft},
     replica::{Core, Replica},
 };
 use bytes::Bytes;
+use openraft::{
+    ReadPolicy,
+    errors::{ClientWriteError, LinearizableReadError, RaftError},
+    raft::ClientWriteResult,
+};
 use stator_item::{PartitionId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{future::Future, sync::Arc, time::Duration};
@@ -42,15 +47,25 @@ impl Group {
     ///
     /// The future resolves to the entry's position once the entry is *applied* locally, or to an error. On an isolated
     /// leader it stays pending until the replica learns of the next leader, so also watch
-    /// [`leadership`](Group::leadership). A quiescent group rejects proposals with [`ProposeError::NotLeader`]: wake it
-    /// with [`read_index`](Group::read_index).
+    /// [`leadership`](Group::leadership).
+    ///
+    /// A leader that [needs a ReadIndex](Group::needs_read_index) rejects proposals with [`ProposeError::NotLeader`].
+    /// So one proposal may be rejected and the next one accepted, in the same term.
     pub fn propose(&self, payload: Bytes) -> impl Future<Output = Result<LogPosition, ProposeError>> + Send + 'static {
         let started = self.start_proposal(payload);
         let replica = self.0.clone();
         let started_at = replica.node.now();
         async move {
             let outcome = match started {
-                Ok(receiver) => receiver.await.unwrap_or(Err(ProposeError::Stopped)),
+                Ok(receiver) => match receiver.await {
+                    Ok(Ok(applied)) => Ok(applied.log_id.into()),
+                    Ok(Err(ClientWriteError::ForwardToLeader(error))) => {
+                        Err(ProposeError::NotLeader { leader: named_leader(&error) })
+                    }
+                    // The entry was removed from this log, but a later leader may still have it and commit it.
+                    Ok(Err(_)) => Err(ProposeError::Lost),
+                    Err(_) => Err(ProposeError::Stopped),
+                },
                 Err(error) => Err(error),
             };
             let metrics = &replica.node.metrics;
@@ -62,7 +77,7 @@ impl Group {
         }
     }
 
-    fn start_proposal(&self, payload: Bytes) -> Result<oneshot::Receiver<ProposalResult>, ProposeError> {
+    fn start_proposal(&self, payload: Bytes) -> Result<oneshot::Receiver<ClientWriteResult<Types>>, ProposeError> {
         let replica = &self.0;
         let bytes_max = replica.node.settings.entry_bytes_max;
         if payload.len() > bytes_max {
@@ -71,21 +86,37 @@ impl Group {
         if replica.node.unsynced.is_full() {
             return Err(ProposeError::Overloaded);
         }
-        let propose = |raft: &mut Raft, now| {
-            replica.quiescence.record_use(now);
-            // Check for quiescence under the replica's lock. A quiescing group sets its flag first and then checks its
-            // log, so either this proposal sees the flag or the group sees the entry.
-            if replica.quiescence.is_quiescent() && !raft.leads_alone() {
-                return Err(ProposeError::NotLeader { leader: raft.leader().filter(|_| !raft.leads()) });
-            }
-            raft.leading().map_err(|leader| ProposeError::NotLeader { leader })?.propose(payload)
-        };
-        let receiver = replica.update(propose).ok_or(ProposeError::Stopped)??;
+        let instance = replica.instance().map_err(|_| ProposeError::Stopped)?;
+        let (Leadership { term, leader, leads }, is_alone) =
+            instance.read(|raft| (raft.leadership(), raft.leads_alone()));
+        if !leads {
+            return Err(ProposeError::NotLeader { leader });
+        }
+        self.keep_active();
+        let permit = replica.proposals.clone().try_acquire_owned().map_err(|_| ProposeError::Overloaded)?;
+        // A quiescing group sets its flag first and then checks the permits, so either this proposal sees the flag or
+        // the group sees the proposal.
         if replica.quiescence.is_quiescent() {
+            if !is_alone {
+                return Err(ProposeError::NotLeader { leader: None });
+            }
             quiescence::wake(replica);
         }
+        let (sender, receiver) = oneshot::channel();
+        let write = instance.raft.write(Proposal(Some(payload))).with_leader(term).responder(Proposer(sender, permit));
+        submit(write).ok_or(ProposeError::Overloaded)?.map_err(|_| ProposeError::Stopped)?;
         replica.node.metrics.proposals.inc();
         Ok(receiver)
+    }
+
+    /// Returns whether this replica must call [`read_index`](Group::read_index) before it proposes: the group is
+    /// quiescent, or no quorum has acknowledged this leader within the no-vote period.
+    pub fn needs_read_index(&self) -> bool {
+        let (replica, node) = (&self.0, &self.0.node);
+        let is_old = |at: Duration| at + node.settings.no_vote() <= node.now();
+        let is_unconfirmed =
+            replica.read(|raft| raft.leads() && !raft.is_sole_voter() && raft.acknowledged_at().is_none_or(is_old));
+        replica.quiescence.is_quiescent() || is_unconfirmed == Some(true)
     }
 
     /// Returns the leader lease, if this replica is the leader and has applied an entry of its own term. A lease holder
@@ -100,11 +131,11 @@ impl Group {
         let is_kept = stator_mutants::is(Mutant::LeaseNeverExpires)
             || is_quiescent && stator_mutants::is(Mutant::LeaseWhileQuiescent);
         replica.read(|raft| {
-            let term = raft.vote().term;
+            let term = raft.vote.term;
             if !raft.leads()
                 || raft.applied().is_none_or(|applied| applied.term != term)
                     && !stator_mutants::is(Mutant::ReadBeforeOwnTerm)
-                || replica.is_transferring(term) && !stator_mutants::is(Mutant::LeaseDuringTransfer)
+                || replica.leases.is_transferring(term) && !stator_mutants::is(Mutant::LeaseDuringTransfer)
             {
                 return None;
             }
@@ -112,7 +143,7 @@ impl Group {
                 return Some(Lease { term, left: full });
             }
             // The lease starts at the send time of the last message that a quorum acknowledged.
-            let sent = raft.as_leader()?.acknowledged_at?;
+            let sent = raft.acknowledged_at()?;
             let left = (sent + full).checked_sub(now).filter(|left| !left.is_zero() && !is_quiescent)?;
             Some(Lease { term, left })
         })?
@@ -125,7 +156,7 @@ impl Group {
         // Record the new cache lease before checking the leader lease. A leadership transfer does the reverse: it gives
         // up the leader lease and then checks for cache leases. So either this call sees the transfer, or the transfer
         // sees the cache lease.
-        self.0.record_cache_lease(time);
+        self.0.leases.record_cache_lease(time);
         self.keep_active();
         self.lease().filter(|lease| lease.left >= time)
     }
@@ -133,21 +164,39 @@ impl Group {
     /// Returns the time until all leases that this replica granted to caching nodes have expired, including any from
     /// before a restart.
     pub fn cache_lease_remaining(&self) -> Duration {
-        self.0.cache_lease_remaining()
+        self.0.leases.cache_lease_remaining()
     }
 
     /// Performs a Raft ReadIndex: confirms with a quorum that this replica was the leader at the time of the call, then
     /// waits until all entries committed by then are applied locally. On the leader, this wakes a quiescent group.
     pub async fn read_index(&self, deadline: Duration) -> Result<LogPosition, ConsensusError> {
-        let replica = &self.0;
-        match replica.read(Raft::leads) {
-            Some(true) => quiescence::wake(replica),
-            _ => self.search_for_leader(),
+        const OPERATION: &str = "confirmation by a quorum";
+        let (replica, instance) = (&self.0, self.0.instance()?);
+        let mut changes = replica.leadership.subscribe();
+        let leadership = instance.read(|raft| raft.leadership());
+        if !leadership.leads {
+            self.search_for_leader();
+            return Err(ConsensusError::NotLeader { leader: leadership.leader });
         }
-        let read =
-            replica.lead(|leading, _| leading.read_index())?.map_err(|leader| ConsensusError::NotLeader { leader })?;
-        let confirmed = async { read.await.unwrap_or_else(|_| Err(members::not_leader(replica))) };
-        self.with_timeout(deadline, "confirmation by a quorum", confirmed).await
+        quiescence::wake(replica);
+        let confirmed = async {
+            let read = tokio::select! {
+                biased;
+                read = Box::pin(instance.raft.ensure_linearizable(ReadPolicy::ReadIndex)) => {
+                    read.map_err(RaftError::into_api_error)
+                }
+                _ = changes.wait_for(|now| now.term > leadership.term) => Err(None),
+            };
+            match read {
+                Ok(read) => Ok((*read.log_id()).into()),
+                Err(Some(LinearizableReadError::ForwardToLeader(error))) => {
+                    Err(ConsensusError::NotLeader { leader: named_leader(&error) })
+                }
+                Err(Some(_)) => Err(ConsensusError::TimedOut(OPERATION)),
+                Err(None) => Err(members::not_leader(replica)),
+            }
+        };
+        self.with_timeout(deadline, OPERATION, confirmed).await
     }
 
     /// Changes the group's membership to `voters` and `learners`. The call is idempotent.
@@ -190,7 +239,7 @@ impl Group {
     /// Returns the membership as of this replica's last log entry, committed or not. Empty while the replica is not
     /// running.
     pub fn members(&self) -> Members {
-        self.0.read(|raft| raft.membership().members()).unwrap_or_default()
+        self.0.read(|raft| raft.members()).unwrap_or_default()
     }
 
     /// Records activity on the group, which postpones quiescence. Does not wake a quiescent group.
@@ -229,7 +278,7 @@ impl Group {
     /// leader. A leader counts as caught up once it has applied an entry of its own term.
     pub fn has_caught_up(&self) -> bool {
         let leadership = *self.0.leadership.borrow();
-        self.0.read(Raft::applied).flatten().is_some_and(|applied| {
+        self.0.read(|raft| raft.applied()).flatten().is_some_and(|applied| {
             leadership.leads && applied.term == leadership.term || self.0.catch_up.lock().is_done(applied.index)
         })
     }
@@ -258,12 +307,12 @@ impl Group {
         let status = self.0.read(|raft| Status {
             leadership: raft.leadership(),
             activity,
-            last: raft.last().map(|last| last.index),
+            last: raft.last_index(),
             committed: raft.committed(),
             applied: raft.applied(),
             durable,
             purged: raft.purged(),
-            followers: raft.followers().map(|(id, follower)| (ReplicaId(*id), follower.matched)).collect(),
+            followers: raft.followers().map(|follower| (ReplicaId(follower.id), follower.matched)).collect(),
         });
         status.ok_or(ConsensusError::Stopped)
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     ConsensusError, Failure, Group, Settings, StateMachine, driver, leader_search, log_store::durably, maintenance,
-    metrics::Metrics, node::Node, raft::Raft, receive::RaftHandler, replica::Replica, snapshot::SnapshotHandler,
+    metrics::Metrics, node::Node, receive::RaftHandler, replica::Replica, snapshot::SnapshotHandler,
 };
 use prometheus_client::registry::Registry;
 use stator_environment::{Environment, Network, RaftLog, Service};
@@ -59,7 +59,7 @@ impl Groups {
         let group = Group(opened);
         let started = {
             let _guard = group.0.incoming.lock().await;
-            group.0.start()
+            group.0.start().await
         };
         match started {
             Ok(()) => Ok(group),
@@ -102,7 +102,7 @@ impl Groups {
     /// led by that node search for a new leader, a few at a time.
     pub fn node_is_dead(&self, node: NodeId) {
         for replica in self.0.all().into_iter().filter(|replica| replica.quiescence.is_quiescent()) {
-            if replica.read(Raft::leader).flatten().is_some_and(|leader| leader.1 == node) {
+            if replica.read(|raft| raft.leader()).flatten().is_some_and(|leader| leader.1 == node) {
                 leader_search::forget_leader(&replica);
             }
         }

@@ -5,9 +5,8 @@
 
 use crate::{
     Applied, ConsensusError, Group, Groups, LogPosition, Member, bootstrap,
-    encoding::{VoteRecord, encode},
+    encoding::{VoteRecord, encode_membership, membership_of},
     maintenance::{self, Pressure},
-    raft::{MembershipRecord, Raft},
 };
 use stator_item::ReplicaId;
 use std::time::Duration;
@@ -19,8 +18,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the applied position and membership to store with an inherited first state.
 pub fn first_applied(voters: &[Member], learners: &[Member]) -> Applied {
-    let membership = MembershipRecord::new(voters, learners).at(FIRST_POSITION);
-    Applied { position: Some(FIRST_POSITION), membership: encode(&membership) }
+    let membership = encode_membership(Some(FIRST_POSITION), &membership_of(voters, learners));
+    Applied { position: Some(FIRST_POSITION), membership }
 }
 
 impl Groups {
@@ -63,7 +62,7 @@ impl Group {
         let environment = &self.0.node.environment;
         let purge = async {
             loop {
-                if self.0.read(Raft::purged).ok_or(ConsensusError::Stopped)?.is_some() {
+                if self.0.read(|raft| raft.purged()).ok_or(ConsensusError::Stopped)?.is_some() {
                     return Ok(());
                 }
                 maintenance::purge(&self.0, Pressure::High);

@@ -1,8 +1,8 @@
 //! Leader search for replicas that do not know their leader. Only a few replicas of a node search at a time, so that a
 //! restart with thousands of groups does not cause an election storm.
 //!
-//! A replica forgets its leader when it starts, when the node of its quiescent leader dies, and when it receives a vote
-//! request while quiescent. It then neither ticks nor campaigns until its search starts. The search asks the other
+//! A replica forgets its leader when it starts, when the node of its quiescent leader dies, and when its vote changes
+//! while it is quiescent. It then neither ticks nor campaigns until its search starts. The search asks the other
 //! voters who the leader is. A quiescent leader responds without waking if the replica's log is complete. Otherwise the
 //! leader wakes and sends the missing entries. If a majority responds and there is no leader, the replica campaigns. A
 //! replica that a client needs skips the queue ([`search_now`]).
@@ -13,17 +13,15 @@
 
 use crate::{
     LogPosition,
-    encoding::{VoteRecord, encode},
+    encoding::VoteRecord,
     node::Node,
-    quiescence,
-    raft::Raft,
+    quiescence, receive,
     replica::Replica,
-    wire::{Request, RequestBody, Response},
+    wire::{RequestBody, Response},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
-use stator_environment::{NetworkError, Service};
-use stator_format::decode;
+use stator_environment::NetworkError;
 use stator_item::{NodeId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{
@@ -54,8 +52,6 @@ const RETRY_RANK_PENALTY: u32 = 8;
 const RANK_MAX: u32 = 1 << 16;
 /// Idle time after which a group may quiesce again, if it was woken only to bring one replica up to date.
 const BRIEF_WAKE_DURATION: Duration = Duration::from_secs(2);
-/// Interval at which a replica that has found its leader checks whether it has applied its log.
-const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The state of one replica's search for its leader.
 #[derive(Default)]
@@ -118,7 +114,7 @@ pub(crate) fn found_leader(replica: &Replica) {
 /// leader is gone. Most groups have a leader before their last-ranked replica searches.
 fn rank(replica: &Replica) -> u32 {
     let rank = replica.read(|raft| {
-        let (leader, voters) = (raft.vote().candidate, raft.membership().members().voters);
+        let (leader, voters) = (raft.vote.candidate, raft.members().voters);
         let others: Vec<u64> = voters.keys().map(|voter| voter.0).filter(|voter| *voter != leader).collect();
         let index = others.iter().position(|voter| *voter == replica.id.0)?;
         Some((index + replica.partition.0 as usize % others.len()) % others.len() + 1)
@@ -190,8 +186,8 @@ fn start(replica: &Arc<Replica>, rank: u32) {
 /// Asks the leader of a quiescent group whether it is still the leader. The replica forgets the leader unless it
 /// confirms.
 async fn check_leader(replica: &Replica) {
-    let state = replica.read(|raft| Some((raft.vote(), raft.last()?, raft.leader()?)));
-    let Some((vote, last, (leader, node))) = state.flatten() else { return };
+    let state = replica.read(|raft| Some((raft.vote, raft.leader()?)));
+    let Some(((vote, (leader, node)), last)) = state.flatten().zip(replica.last()) else { return };
     if leader == replica.id {
         return;
     }
@@ -220,11 +216,11 @@ enum GroupState {
 }
 
 /// Runs one leader search. Check [`LeaderSearch::is_needed`] afterwards, because the search may fail.
-async fn find_leader(replica: &Arc<Replica>) {
-    let Some((vote, Some(last), leads)) = replica.read(|raft| (raft.vote(), raft.last(), raft.leads())) else { return };
+async fn find_leader(replica: &Replica) {
+    let Some(((vote, leads), last)) = replica.read(|raft| (raft.vote, raft.leads())).zip(replica.last()) else {
+        return;
+    };
     if leads {
-        // This replica is itself the leader. The search started because a vote request made it mark the leader as
-        // unknown, but it then rejected that request.
         return found_leader(replica);
     }
     match inquire(replica, vote, last).await {
@@ -236,7 +232,7 @@ async fn find_leader(replica: &Arc<Replica>) {
 }
 
 async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition) -> GroupState {
-    let voters = replica.read(|raft| raft.membership().members()).unwrap_or_default().voters;
+    let voters = replica.read(|raft| raft.members()).unwrap_or_default().voters;
     let others = voters.iter().filter(|(voter, _)| **voter != replica.id);
     let answers: Vec<Response> = join_all(others.map(|(voter, node)| ask(replica, vote, last, *voter, *node)))
         .await
@@ -262,21 +258,21 @@ pub(crate) async fn ask(
     to: ReplicaId,
     node: NodeId,
 ) -> Result<Response, NetworkError> {
-    let request = Request { to: to.0, vote, body: RequestBody::Inquire { last } };
-    let deadline = replica.node.settings.message_timeout();
-    let answer = replica.node.call(node, Service::Raft, encode(&request), deadline).await?;
-    decode(&answer).map_err(|error| NetworkError::Refused(node, error.to_string()))
+    replica.node.request((to, node), vote, RequestBody::Inquire { last }, replica.node.settings.message_timeout()).await
 }
 
 /// Responds to another member that asks who the leader is. Returns `None` if this replica has stopped.
 ///
 /// A stale `Quiescent` response is harmless. A leader elected in the meantime keeps the group active until both this
 /// replica and the requester have received its entries, and so have learned of the new leader.
-pub(crate) fn answer(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition) -> Option<Response> {
+pub(crate) fn answer(replica: &Replica, vote: VoteRecord, last: LogPosition) -> Option<Response> {
     let (leads, caught_up) = replica.read(|raft| {
         // Respond "not the leader" during a leadership transfer, in which no heartbeats are sent, so that the requester
         // can campaign if the transfer fails.
-        (raft.leads() && !replica.is_transferring(raft.vote().term), raft.vote() == vote && raft.is_applied_up_to(last))
+        (
+            raft.leads() && !replica.leases.is_transferring(raft.vote.term),
+            raft.vote == vote && raft.is_applied_up_to(last),
+        )
     })?;
     if !leads {
         return Some(Response::NotLeading);
@@ -291,7 +287,7 @@ pub(crate) fn answer(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition
 }
 
 /// Wakes a group that no client is using, so that it quiesces again soon instead of after the full idle time.
-fn wake_briefly(replica: &Arc<Replica>) {
+fn wake_briefly(replica: &Replica) {
     quiescence::wake(replica);
     if let Some(after) = replica.node.settings.quiesce_after_ms.map(Duration::from_millis) {
         let backdate = after.saturating_sub(BRIEF_WAKE_DURATION);
@@ -301,27 +297,28 @@ fn wake_briefly(replica: &Arc<Replica>) {
 
 /// Applies the whole log and quiesces, after this replica has found a quiescent leader with an identical log. All local
 /// entries are then committed, so this function simulates the heartbeat that would have reported the commit index.
-async fn quiesce_with_leader(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition) {
-    replica.update(|raft, now| raft.on_append(vote, (Some(last), &[]), Some(last), now).map(drop));
+async fn quiesce_with_leader(replica: &Replica, vote: VoteRecord, last: LogPosition) {
+    let apply = async {
+        let instance = replica.instance().ok()?;
+        receive::append(&instance, vote, (Some(last), Vec::new()), Some(last)).await.ok()?;
+        instance.wait_until_applied(last).await
+    };
     // Give up after a timeout, because the next leader search will find the entries applied.
-    let deadline = replica.node.now() + replica.node.settings.message_timeout();
-    while replica.read(Raft::applied).is_some_and(|applied| applied < Some(last)) && replica.node.now() < deadline {
-        replica.node.environment.sleep(APPLIED_POLL_INTERVAL).await;
-    }
+    replica.node.environment.timeout(replica.node.settings.message_timeout(), apply).await;
     if quiescence::quiesce(replica, vote, last) == Response::Active {
         tracing::debug!(replica = replica.id.0, "the group woke up before this replica could quiesce");
     }
 }
 
 /// Starts elections until the group has a leader, at most [`CAMPAIGNS_MAX`] times.
-async fn campaign(replica: &Arc<Replica>) {
-    let no_vote = replica.no_vote_left();
+async fn campaign(replica: &Replica) {
+    let no_vote = replica.leases.no_vote_left();
     if !no_vote.is_zero() && wait(replica, no_vote).await {
         return;
     }
     let settings = &replica.node.settings;
     for _ in 0..CAMPAIGNS_MAX {
-        if !replica.may_vote() || replica.update(Raft::campaign).is_none() {
+        if !replica.leases.may_vote() || replica.instance().map(|instance| instance.campaign()).is_err() {
             return;
         }
         // Wait before the next attempt, because other members may still be in the period in which they refuse to vote.
@@ -341,8 +338,15 @@ async fn wait(replica: &Replica, within: Duration) -> bool {
     !replica.leader_search.is_needed()
 }
 
+/// Queues a search on a quiescent replica, because its leader has been deposed and the candidate may still lose.
+pub(crate) fn on_vote_changed(replica: &Replica) {
+    if replica.quiescence.is_quiescent() {
+        forget_leader(replica);
+    }
+}
+
 /// Ends the leader search and the quiescence of a replica that has been elected leader.
-pub(crate) fn on_elected(replica: &Arc<Replica>) {
+pub(crate) fn on_elected(replica: &Replica) {
     found_leader(replica);
     if replica.quiescence.is_quiescent() {
         wake_briefly(replica);

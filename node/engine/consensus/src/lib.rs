@@ -1,5 +1,5 @@
-//! Runs many Raft groups on one node (multi-Raft). Start with `raft.rs` for the algorithm, and with `driver.rs` for the
-//! way in which the groups of a node share messages and syncs.
+//! Runs many Raft groups on one node (multi-Raft), each on openraft. Start with `adapter.rs` for one replica, and with
+//! `driver.rs` for the way in which the groups of a node share messages and syncs.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -7,11 +7,12 @@
 #[cfg(test)]
 extern crate self as stator_consensus;
 
-mod apply;
+mod adapter;
 mod batch;
 mod bootstrap;
 mod catch_up;
 mod check;
+mod check_quorum;
 mod commit_notices;
 mod confirmation;
 mod digest;
@@ -24,6 +25,7 @@ mod group;
 mod groups;
 mod inherited;
 mod leader_search;
+mod leases;
 mod log_repair;
 mod log_store;
 mod maintenance;
@@ -31,7 +33,6 @@ mod members;
 mod metrics;
 mod node;
 mod quiescence;
-mod raft;
 mod receive;
 mod recovery;
 mod replica;

@@ -2,16 +2,17 @@
 
 use crate::{
     LogPosition,
-    encoding::{Entry, PurgeMark, VoteRecord, decode_entry, encode, encode_entry, entry_term},
+    adapter::Entry,
+    encoding::{PurgeMark, VoteRecord, decode_entry, encode, encode_entry, entry_term},
     unsynced::UnsyncedWrites,
 };
-use bytes::Bytes;
 use stator_environment::{DiskError, DoneCallback, RaftLog};
 use stator_format::{FormatError, decode};
 use stator_item::ReplicaId;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+#[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: Arc<dyn RaftLog>,
     pub(crate) unsynced: Arc<UnsyncedWrites>,
@@ -38,7 +39,7 @@ impl LogSummary {
     }
 }
 
-pub(crate) fn damaged(error: FormatError) -> DiskError {
+fn damaged(error: FormatError) -> DiskError {
     DiskError::Damaged(format!("raft log: {error}"))
 }
 
@@ -123,23 +124,18 @@ impl LogStore {
     /// Appends entries and waits until they are durable. Only for use while no Raft instance is running.
     pub(crate) async fn append_durably(&self, entries: &[Entry]) -> Result<(), DiskError> {
         let append = |done| {
-            self.append_deferred(entries, done);
+            self.append_deferred(entries.iter().cloned(), done);
             self.log.start_sync();
         };
         durably(append).await
     }
 
     /// Appends entries. See [`RaftLog::append_deferred`].
-    pub(crate) fn append_deferred(&self, entries: &[Entry], done: DoneCallback) {
-        let entries: Vec<_> = entries.iter().map(|entry| (entry.position.index, encode_entry(entry))).collect();
+    pub(crate) fn append_deferred(&self, entries: impl IntoIterator<Item = Entry>, done: DoneCallback) {
+        let entries: Vec<_> = entries.into_iter().map(|entry| (entry.log_id.index, encode_entry(&entry))).collect();
+        assert!(entries.is_sorted_by(|(a, _), (b, _)| a + 1 == *b), "the entries of an append have a gap");
         let bytes = entries.iter().map(|(_, entry)| entry.len()).sum();
         self.log.append_deferred(self.replica, entries, self.unsynced.track(self.replica, bytes, done));
-    }
-
-    /// Reads the first entries in `start..end` without decoding them, up to the size limit of one append message.
-    pub(crate) fn read_encoded(&self, start: u64, end: u64) -> Result<Vec<Bytes>, DiskError> {
-        let entries = self.log.read(self.replica, start, end, self.read_bytes_max)?;
-        Ok(entries.into_iter().map(|(_, bytes)| bytes).collect())
     }
 
     /// Reads the first entries in `start..end`, up to the size limit of one append message.
@@ -153,17 +149,17 @@ impl LogStore {
         while start < end {
             let entries = self.read(start, end)?;
             let Some(last) = entries.last() else { break };
-            start = last.position.index + 1;
+            start = last.log_id.index + 1;
             all.extend(entries);
         }
         Ok(all)
     }
 }
 
-/// Runs a log operation that takes a completion callback, and waits until the operation is durable.
-pub(crate) async fn durably(call: impl FnOnce(DoneCallback)) -> Result<(), DiskError> {
+/// Starts a log operation that takes a completion callback. The future completes when the operation is durable.
+pub(crate) fn durably(call: impl FnOnce(DoneCallback)) -> impl Future<Output = Result<(), DiskError>> {
     let (sender, receiver) = oneshot::channel();
     call(Box::new(move |result| drop(sender.send(result))));
     let stopped = || DiskError::Failed { action: "write the raft log", reason: "the log has stopped".to_owned() };
-    receiver.await.unwrap_or_else(|_| Err(stopped()))
+    async move { receiver.await.unwrap_or_else(|_| Err(stopped())) }
 }

@@ -1,7 +1,6 @@
 //! Background tasks for all replicas of a node: purging logs, quiescing idle groups and searching for leaders.
 
-use crate::{leader_search, node::Node, quiescence, raft::Raft, replica::Replica};
-use stator_environment::DiskError;
+use crate::{adapter::View, leader_search, node::Node, quiescence, replica::Replica};
 use stator_mutants::Mutant;
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
@@ -35,7 +34,7 @@ async fn purge_all(node: Weak<Node>) {
         for replica in alive.all() {
             let is_over_budget = is_over_budget(&alive, alive.settings.log_bytes_max);
             purge(&replica, if is_over_budget { Pressure::High } else { Pressure::Normal });
-            // Each purge may read the disk, and a node may have thousands of replicas.
+            // A node may have thousands of replicas.
             tokio::task::consume_budget().await;
         }
         let (environment, interval_ms) = (alive.environment.clone(), alive.settings.purge_interval_ms);
@@ -58,12 +57,14 @@ pub(crate) enum Pressure {
     High,
 }
 
-/// Purges entries that are durable in the state machine and that no live follower needs.
+/// Starts purging the entries that are durable in the state machine and that no live follower needs.
 pub(crate) fn purge(replica: &Arc<Replica>, pressure: Pressure) {
     let kept = if pressure == Pressure::High { 0 } else { replica.node.settings.log_entries_kept };
     let now = replica.node.now();
     if let Some(limit) = replica.read(|raft| limit(raft, pressure, now, kept)).flatten() {
-        purge_durable(replica, limit.min(snapshot_purge_limit(replica)), kept);
+        replica
+            .node
+            .spawn("raft log purge", purge_durable(replica.clone(), limit.min(snapshot_purge_limit(replica)), kept));
     }
 }
 
@@ -71,34 +72,31 @@ pub(crate) fn purge(replica: &Arc<Replica>, pressure: Pressure) {
 /// bypass the budget for background I/O, and the retained entries of a bulk load can take gigabytes.
 ///
 /// Does nothing until the state has been flushed. Until then the log is no larger than the write buffers.
-pub(crate) fn prevent_replay(replica: &Arc<Replica>) {
-    if replica.read(Raft::purged) == Some(None) && replica.node.log.size() > replica.node.settings.replay_bytes_max {
-        purge_durable(replica, 1, 0);
+pub(crate) async fn prevent_replay(replica: &Arc<Replica>) {
+    if replica.read(|raft| raft.purged()) == Some(None)
+        && replica.node.log.size() > replica.node.settings.replay_bytes_max
+    {
+        purge_durable(replica.clone(), 1, 0).await;
     }
 }
 
 /// Purges up to the index `limit`, but keeps `kept` entries before the state machine's durable position.
-fn purge_durable(replica: &Arc<Replica>, limit: u64, kept: u64) {
-    let Some(instance) = replica.read(Raft::instance) else { return };
-    let last_purgeable = || -> Result<_, DiskError> {
-        match replica.state.durable()?.map_or(0, |durable| durable.index.saturating_sub(kept).min(limit)) {
-            0 => Ok(None),
-            index => replica.log().position_at(index),
-        }
-    };
-    match last_purgeable() {
-        Ok(Some(position)) => replica.update_instance(instance, |raft, _| raft.purge(position)),
-        Ok(None) => {}
-        Err(error) => replica.fail_instance(instance, error.to_string()),
+async fn purge_durable(replica: Arc<Replica>, limit: u64, kept: u64) {
+    let Ok(instance) = replica.instance() else { return };
+    let purged = instance.read(|raft| raft.purged()).map_or(0, |purged| purged.index);
+    match replica.state.durable().map(|durable| durable.unwrap_or_default().index.saturating_sub(kept).min(limit)) {
+        Ok(index) if index > purged => instance.purge(index).await,
+        Ok(_) => {}
+        Err(error) => instance.context.fail(error),
     }
 }
 
 /// Returns the highest index that may be purged, or `None` if too few entries would be freed to justify a write.
-fn limit(raft: &Raft, pressure: Pressure, now: Duration, kept: u64) -> Option<u64> {
+fn limit(raft: View<'_>, pressure: Pressure, now: Duration, kept: u64) -> Option<u64> {
     let (applied, purged) = (raft.applied()?.index, raft.purged().map_or(0, |purged| purged.index));
     let is_recent = |at: Duration| pressure == Pressure::Normal && now < at + FOLLOWER_LIVENESS_TIMEOUT;
-    let live = raft.followers().filter(|(_, follower)| follower.acknowledged_at.is_some_and(is_recent));
-    let slowest = live.map(|(_, follower)| follower.matched.map_or(0, |matched| matched.index)).min();
+    let live = raft.followers().filter(|follower| follower.acknowledged_at.is_some_and(is_recent));
+    let slowest = live.map(|follower| follower.matched.map_or(0, |matched| matched.index)).min();
     // Purge in batches, because each purge writes a marker to the log, and freeing only a few entries is not worth that
     // write.
     let threshold = purged.saturating_add(kept).saturating_add(kept / 4);

@@ -1,16 +1,19 @@
 //! Membership changes and leadership transfers.
 
 use crate::{
-    ConsensusError, LogPosition, Member,
-    encoding::{VoteRecord, encode},
+    ConsensusError, Group, LogPosition, Member,
+    adapter::{StoredMembership, View, named_leader},
+    encoding::VoteRecord,
     leader_search, maintenance, quiescence,
-    raft::{MembershipRecord, Raft},
     replica::Replica,
-    wire::{Request, RequestBody, Response},
+    wire::{RequestBody, Response},
 };
 use futures::future::join_all;
-use stator_environment::{BoxFuture, Service};
-use stator_format::decode;
+use openraft::{
+    ChangeMembers, Precondition,
+    errors::{ChangeMembershipError, ClientWriteError, RaftError},
+};
+use stator_environment::BoxFuture;
 use stator_item::{NodeId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{
@@ -33,11 +36,11 @@ pub(crate) type AppliedIndexOn<'a> = dyn Fn(NodeId) -> BoxFuture<'static, Option
 
 /// Returns the error for an operation that this replica could not finish because it is not the leader.
 pub(crate) fn not_leader(replica: &Replica) -> ConsensusError {
-    replica.read(Raft::leader).map_or(ConsensusError::Stopped, |leader| ConsensusError::NotLeader { leader })
+    replica.read(|raft| raft.leader()).map_or(ConsensusError::Stopped, |leader| ConsensusError::NotLeader { leader })
 }
 
 /// Calls `read` with the Raft state if this replica is the leader.
-fn as_leader<T>(replica: &Replica, read: impl FnOnce(&Raft) -> T) -> Result<T, ConsensusError> {
+fn as_leader<T>(replica: &Replica, read: impl FnOnce(View<'_>) -> T) -> Result<T, ConsensusError> {
     replica.read(|raft| raft.leads().then(|| read(raft))).flatten().ok_or_else(|| not_leader(replica))
 }
 
@@ -58,17 +61,17 @@ pub(crate) async fn change(
         return transfer_before_leaving(replica, &voter_ids).await;
     }
     let before = committed_members(replica, term).await?;
-    for (id, node) in desired.iter().filter(|(id, _)| !before.nodes.contains_key(*id)) {
-        maintenance::prevent_replay(replica);
-        propose(replica, term, |members| _ = members.nodes.entry(*id).or_insert(*node)).await?;
+    for (id, node) in desired.iter().filter(|(id, _)| before.get_node(id).is_none()) {
+        maintenance::prevent_replay(replica).await;
+        propose(replica, term, ChangeMembers::AddNodes([(*id, *node)].into())).await?;
     }
     let new_voters: Vec<u64> =
-        voter_ids.iter().copied().filter(|id| !before.voters.iter().all(|set| set.contains(id))).collect();
+        voter_ids.iter().copied().filter(|id| !before.get_joint_config().iter().all(|set| set.contains(id))).collect();
     wait_until_caught_up(replica, &new_voters).await?;
     for id in &new_voters {
         wait_until_applied(replica, NodeId(desired[id]), applied_on).await?;
     }
-    let is_reached = |members: &MembershipRecord| members.voters == std::slice::from_ref(&voter_ids);
+    let is_reached = |members: &StoredMembership| members.get_joint_config() == std::slice::from_ref(&voter_ids);
     if !is_reached(&before) {
         let _guard = replica.voter_change_lock.lock().await;
         if !has_reachable_majority(replica, voters).await && !stator_mutants::is(Mutant::ChangeToDeadVoters) {
@@ -77,34 +80,44 @@ pub(crate) async fn change(
             ));
         }
         while !is_reached(&committed_members(replica, term).await?) {
-            propose(replica, term, |members| members.step_towards(&voter_ids)).await?;
+            propose(replica, term, ChangeMembers::ReplaceAllVoters(voter_ids.clone())).await?;
         }
     }
-    let extra: BTreeSet<u64> = before.nodes.into_keys().filter(|id| !desired.contains_key(id)).collect();
+    let extra: BTreeSet<u64> = before.nodes().map(|(id, _)| *id).filter(|id| !desired.contains_key(id)).collect();
     if !extra.is_empty() {
-        propose(replica, term, |members| members.nodes.retain(|id, _| !extra.contains(id))).await?;
+        propose(replica, term, ChangeMembers::RemoveNodes(extra)).await?;
     }
     Ok(())
 }
 
-/// Proposes the membership as edited by `change`, if this replica is the leader of `term`. Waits until it is applied.
-async fn propose(
-    replica: &Arc<Replica>,
-    term: u64,
-    change: impl FnOnce(&mut MembershipRecord),
-) -> Result<(), ConsensusError> {
-    let proposed =
-        replica.lead(|leading, now| (leading.term() == term).then(|| leading.propose_membership(change, now)))?;
-    let proposed = proposed.ok_or(ConsensusError::NotLeader { leader: None })??;
+/// Makes a change if this replica is the leader of `term`, and waits until it is applied. Removed voters become
+/// learners.
+async fn propose(replica: &Arc<Replica>, term: u64, change: ChangeMembers<u64, u64>) -> Result<(), ConsensusError> {
+    let (group, instance) = (Group(replica.clone()), replica.instance()?);
     // The group may have quiesced while the caller was waiting for a new member.
-    quiescence::wake(replica);
-    proposed.await.ok().and_then(Result::ok).map(drop).ok_or_else(|| not_leader(replica))
+    group.keep_active();
+    if group.needs_read_index() {
+        group.read_index(replica.node.settings.message_timeout()).await?;
+    }
+    let in_term = Precondition::CommittedLeaderId { committed_leader_id: term.into() };
+    let changed = Box::pin(instance.raft.change_membership_if(change, true, [in_term])).await;
+    match changed.map_err(RaftError::into_api_error) {
+        Ok(applied) => instance.wait_until_applied(applied.log_id.into()).await.ok_or(ConsensusError::Stopped),
+        Err(Some(ClientWriteError::ForwardToLeader(error))) => {
+            Err(ConsensusError::NotLeader { leader: named_leader(&error) })
+        }
+        Err(Some(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)))) => {
+            Err(ConsensusError::Busy)
+        }
+        Err(Some(ClientWriteError::ChangeMembershipError(error))) => Err(ConsensusError::Refused(error.to_string())),
+        Err(_) => Err(not_leader(replica)),
+    }
 }
 
 /// Waits until the membership may change, and returns it. A cancelled call may have left a change in the log.
-async fn committed_members(replica: &Arc<Replica>, term: u64) -> Result<MembershipRecord, ConsensusError> {
+async fn committed_members(replica: &Arc<Replica>, term: u64) -> Result<StoredMembership, ConsensusError> {
     loop {
-        match replica.lead(|leading, _| (leading.term(), leading.settled_membership()))? {
+        match as_leader(replica, |raft| (raft.vote.term, raft.settled_membership().cloned()))? {
             (current, _) if current != term => return Err(ConsensusError::NotLeader { leader: None }),
             (_, Some(members)) => return Ok(members),
             (_, None) => replica.node.environment.sleep(POLL_INTERVAL).await,
@@ -115,7 +128,7 @@ async fn committed_members(replica: &Arc<Replica>, term: u64) -> Result<Membersh
 /// Returns whether a majority of `voters` responds right now. The caller's liveness information is seconds old. Once a
 /// change's first entry is appended, the group needs that majority, even to undo the change.
 async fn has_reachable_majority(replica: &Replica, voters: &[Member]) -> bool {
-    let vote = replica.read(Raft::vote).unwrap_or_default();
+    let vote = replica.read(|raft| raft.vote).unwrap_or_default();
     let answers = voters.iter().map(async |&(to, node)| {
         to == replica.id || leader_search::ask(replica, vote, LogPosition { term: 0, index: 0 }, to, node).await.is_ok()
     });
@@ -139,8 +152,8 @@ async fn transfer_before_leaving(replica: &Arc<Replica>, staying: &BTreeSet<u64>
 
 /// Waits until `members` have replicated almost all entries that the log had when the call started.
 async fn wait_until_caught_up(replica: &Replica, members: &[u64]) -> Result<(), ConsensusError> {
-    let last = as_leader(replica, Raft::last)?;
-    let have_caught_up = |raft: &Raft| members.iter().all(|id| *id == replica.id.0 || is_near(raft, *id, last));
+    let last = as_leader(replica, |raft| raft.last_index())?;
+    let have_caught_up = |raft: View<'_>| members.iter().all(|id| *id == replica.id.0 || is_near(raft, *id, last));
     while !as_leader(replica, have_caught_up)? {
         replica.node.environment.sleep(POLL_INTERVAL).await;
     }
@@ -148,9 +161,9 @@ async fn wait_until_caught_up(replica: &Replica, members: &[u64]) -> Result<(), 
 }
 
 /// Returns whether `member` has replicated almost all entries up to `last`.
-fn is_near(raft: &Raft, member: u64, last: Option<LogPosition>) -> bool {
-    let matched = raft.as_leader().and_then(|leader| leader.followers.get(&member)?.matched);
-    matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last.unwrap_or_default().index)
+fn is_near(raft: View<'_>, member: u64, last: Option<u64>) -> bool {
+    let matched = raft.followers().find(|follower| follower.id == member).and_then(|follower| follower.matched);
+    matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last.unwrap_or_default())
 }
 
 /// Waits until the replica on `node` has applied almost all entries that this leader had applied when the call started.
@@ -175,31 +188,38 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
         return Ok(());
     }
     quiescence::wake(replica);
-    let Ok(guard) = replica.voter_change_lock.try_lock() else {
+    let Ok(guard) = replica.voter_change_lock.clone().try_lock_owned() else {
         return Err(ConsensusError::Refused("a voter change or another leadership transfer is in progress".to_owned()));
     };
     let guard = Some(guard).filter(|_| !stator_mutants::is(Mutant::TransferDuringMembershipChange));
     // Check that the target can win the election. A transfer cannot be cancelled, so a failed one leaves the group
     // without a leader until the next election.
     let (vote, applied, target) = as_leader(replica, |raft| {
-        let is_voter = raft.membership().voters.iter().all(|set| set.contains(&to.0));
-        let target = raft.membership().member(to.0).filter(|_| is_voter && is_near(raft, to.0, raft.last()));
-        (raft.vote(), raft.applied(), target)
+        let is_voter = raft.voter_sets().iter().all(|set| set.contains(&to.0));
+        let target = raft.member(to.0).filter(|_| is_voter && is_near(raft, to.0, raft.last_index()));
+        (raft.vote, raft.applied(), target)
     })?;
-    let target = match target {
-        Some(target) if may_campaign(replica, vote, applied, target).await => target,
+    match target {
+        Some(target) if may_campaign(replica, vote, applied, target).await => {}
         _ => {
             let reason = "the transfer target must be a voter that is nearly up to date and able to campaign";
             return Err(ConsensusError::Refused(reason.to_owned()));
         }
+    }
+    let (term, leader) = (vote.term, replica.clone());
+    // A transfer that stopped halfway would leave a leader without a lease for the rest of its term.
+    let start = async move {
+        let _guard = guard;
+        leader.leases.record_transfer(term);
+        // From here on, this leader grants no new leases to caching nodes. Wait for the existing ones to expire.
+        leader.node.environment.sleep(leader.leases.cache_lease_remaining()).await;
+        if as_leader(&leader, |raft| raft.vote.term)? == term {
+            quiescence::wake(&leader);
+            leader.instance()?.raft.trigger().transfer_leader(to.0).await.map_err(|_| ConsensusError::Stopped)?;
+        }
+        Ok(())
     };
-    let term = vote.term;
-    replica.record_transfer(term);
-    // From here on, this leader grants no new leases to caching nodes. Wait for the existing ones to expire.
-    replica.node.environment.sleep(replica.cache_lease_remaining()).await;
-    quiescence::wake(replica);
-    replica.lead(|leading, now| leading.transfer(term, target, now))?;
-    drop(guard);
+    replica.node.complete("raft transfer", start).await.unwrap_or(Err(ConsensusError::Stopped))?;
     let mut leadership = replica.leadership.subscribe();
     loop {
         let now = *leadership.borrow_and_update();
@@ -213,8 +233,8 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
 
 /// Returns whether the voter `to` responds, has the entries up to `last` and is allowed to campaign. A replica that has
 /// just started may not campaign yet.
-async fn may_campaign(replica: &Replica, vote: VoteRecord, last: Option<LogPosition>, (to, node): Member) -> bool {
-    let request = Request { to: to.0, vote, body: RequestBody::MayCampaign { last } };
-    let answer = replica.node.call(node, Service::Raft, encode(&request), replica.node.settings.message_timeout());
-    answer.await.is_ok_and(|answer| decode(&answer) == Ok(Response::MayCampaign))
+async fn may_campaign(replica: &Replica, vote: VoteRecord, last: Option<LogPosition>, to: Member) -> bool {
+    let answer =
+        replica.node.request(to, vote, RequestBody::MayCampaign { last }, replica.node.settings.message_timeout());
+    matches!(answer.await, Ok(Response::MayCampaign))
 }

@@ -1,8 +1,15 @@
 //! State shared by all replicas on a node.
 
 use crate::{
-    Failure, Settings, driver::Events, leader_search::SearchQueue, log_store::LogStore, metrics::Metrics,
-    replica::Replica, unsynced::UnsyncedWrites,
+    Failure, Member, Settings,
+    driver::{Event, Events},
+    encoding::{VoteRecord, encode},
+    leader_search::SearchQueue,
+    log_store::LogStore,
+    metrics::Metrics,
+    replica::Replica,
+    unsynced::UnsyncedWrites,
+    wire::{Request, RequestBody, Response},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,13 +18,10 @@ use stator_item::{NodeId, ReplicaId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 pub(crate) struct Node {
     pub(crate) settings: Settings,
@@ -28,8 +32,7 @@ pub(crate) struct Node {
     pub(crate) unsynced: Arc<UnsyncedWrites>,
     pub(crate) is_short_of_space: AtomicBool,
     pub(crate) metrics: Metrics,
-    pub(crate) events: Events,
-    instances: AtomicU64,
+    events: Events,
     pub(crate) searches: SearchQueue,
     pub(crate) replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
     /// Includes every replica that is not quiescent, so that a tick need not visit the others.
@@ -59,7 +62,6 @@ impl Node {
             log,
             metrics,
             events,
-            instances: AtomicU64::new(0),
             searches: SearchQueue::default(),
             replicas: Mutex::default(),
             woken: Mutex::default(),
@@ -96,13 +98,24 @@ impl Node {
         active
     }
 
-    /// Returns a new number for a Raft instance.
-    pub(crate) fn next_instance(&self) -> u64 {
-        self.instances.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn notify_driver(&self, event: Event) {
+        // A send fails only if the node has stopped.
+        _ = self.events.send(event);
     }
 
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.environment.tasks.spawn(name, Box::pin(task));
+    }
+
+    /// Runs `task` to its end even if the caller stops waiting. Returns `None` if the node stops first.
+    pub(crate) async fn complete<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        self.spawn(name, async move { _ = sender.send(task.await) });
+        receiver.await.ok()
     }
 
     pub(crate) async fn call(
@@ -117,6 +130,18 @@ impl Node {
             self.metrics.message_errors.inc();
         }
         answer
+    }
+
+    /// Sends a request in a message of its own.
+    pub(crate) async fn request(
+        &self,
+        (to, node): Member,
+        vote: VoteRecord,
+        body: RequestBody,
+        deadline: Duration,
+    ) -> Result<Response, NetworkError> {
+        let response = self.call(node, Service::Raft, encode(&Request { to: to.0, vote, body }), deadline).await?;
+        stator_format::decode(&response).map_err(|error| NetworkError::Refused(node, error.to_string()))
     }
 
     /// Logs a fatal replica failure. Only the node's first failure is sent on the failure watch channel.

@@ -8,16 +8,14 @@
 
 use crate::{
     LogPosition,
-    encoding::{VoteRecord, encode},
+    adapter::{Follower, View},
+    encoding::VoteRecord,
     leader_search,
-    raft::{Progress, Raft},
     replica::Replica,
-    wire::{Request, RequestBody, Response},
+    wire::{RequestBody, Response},
 };
 use futures::{StreamExt, future::join_all, stream};
 use parking_lot::Mutex;
-use stator_environment::Service;
-use stator_format::decode;
 use stator_item::{NodeId, ReplicaId};
 use std::{
     sync::{
@@ -36,6 +34,8 @@ pub(crate) struct Quiescence {
 struct QuiescenceState {
     /// When the group was last used, on the node's monotonic clock.
     used_at: Duration,
+    /// When the replica was opened or last left quiescence.
+    woken_at: Duration,
     quiesced: Option<QuiescedAt>,
 }
 
@@ -58,7 +58,7 @@ impl Quiescence {
     pub(crate) fn new(now: Duration) -> Quiescence {
         Quiescence {
             quiescent: AtomicBool::new(false),
-            last: Mutex::new(QuiescenceState { used_at: now, quiesced: None }),
+            last: Mutex::new(QuiescenceState { used_at: now, woken_at: now, quiesced: None }),
         }
     }
 
@@ -72,13 +72,27 @@ impl Quiescence {
     }
 }
 
-/// Sets whether the replica is quiescent, and returns whether that is a change.
-fn set(replica: &Replica, quiescent: bool) -> bool {
-    let is_change = replica.quiescence.quiescent.swap(quiescent, Ordering::SeqCst) != quiescent;
-    if is_change {
-        replica.node.metrics.groups_quiescent.inc_by(if quiescent { 1 } else { -1 });
+fn set(replica: &Replica, quiescent: bool) {
+    let (instance, mut last) = (replica.instance(), replica.quiescence.last.lock());
+    if replica.quiescence.is_quiescent() == quiescent {
+        return;
     }
-    is_change
+    if !quiescent {
+        last.woken_at = replica.node.now();
+        replica.check_quorum.restart();
+    } else if let Ok(instance) = instance {
+        instance.enable_elections(false);
+    }
+    replica.quiescence.quiescent.store(quiescent, Ordering::SeqCst);
+    replica.node.metrics.groups_quiescent.inc_by(if quiescent { 1 } else { -1 });
+}
+
+/// Sets whether the replica may campaign while it is active. openraft's election timeout runs on during quiescence, so
+/// a replica that has just woken gives its leader time to make contact.
+pub(crate) fn allow_elections(replica: &Replica, is_allowed: bool) {
+    let (Ok(instance), last) = (replica.instance(), replica.quiescence.last.lock()) else { return };
+    let has_waited = replica.node.now() >= last.woken_at + Duration::from_millis(replica.node.settings.election_ms_min);
+    instance.enable_elections(is_allowed && has_waited && !replica.quiescence.is_quiescent());
 }
 
 /// Marks a newly started replica as quiescent, so that it does not tick until it knows its leader.
@@ -87,10 +101,9 @@ pub(crate) fn start_quiescent(replica: &Replica) {
 }
 
 /// Ends the replica's quiescence and resumes its Raft ticks.
-pub(crate) fn wake(replica: &Arc<Replica>) {
+pub(crate) fn wake(replica: &Replica) {
     replica.quiescence.record_use(replica.node.now());
-    // Restart the timers together with clearing the flag, so that no tick finds them expired.
-    replica.update(|raft, now| set(replica, false).then(|| raft.wake(now)));
+    set(replica, false);
     replica.node.woken.lock().insert(replica.id);
 }
 
@@ -102,7 +115,7 @@ pub(crate) fn forget(replica: &Replica) {
 
 /// Wakes a quiescent follower that has received an append from its leader or from a new one, unless the append is a
 /// delayed heartbeat.
-pub(crate) fn received_append(replica: &Arc<Replica>, received_append: &AppendHeader) {
+pub(crate) fn received_append(replica: &Replica, received_append: &AppendHeader) {
     if !replica.quiescence.is_quiescent() {
         return leader_search::found_leader(replica);
     }
@@ -126,16 +139,15 @@ pub(crate) fn received_append(replica: &Arc<Replica>, received_append: &AppendHe
 /// applied.
 pub(crate) fn quiesce(replica: &Replica, vote: VoteRecord, last: LogPosition) -> Response {
     let now = replica.node.now();
-    // Set the flag under the replica's lock, so that any later append sees it and wakes the replica.
-    let agrees = replica.read(|raft| {
-        let agrees = raft.vote() == vote && vote.elected && raft.is_applied_up_to(last);
-        if agrees {
-            replica.quiescence.last.lock().quiesced = Some(QuiescedAt { at: now, vote, position: last });
-            set(replica, true);
-        }
-        agrees
-    });
-    if agrees != Some(true) {
+    let agrees = || replica.read(|raft| raft.vote == vote && vote.elected && raft.is_applied_up_to(last)) == Some(true);
+    if !agrees() {
+        return Response::Active;
+    }
+    replica.quiescence.last.lock().quiesced = Some(QuiescedAt { at: now, vote, position: last });
+    set(replica, true);
+    // Check again, because an append or a vote may have missed the flag.
+    if !agrees() {
+        wake(replica);
         return Response::Active;
     }
     replica.catch_up.lock().record_commit_index(last.index, last.index, now);
@@ -154,23 +166,24 @@ struct QuiescePlan {
 /// Returns the quiesce request for the followers, if this replica is the leader and its group has no pending work.
 fn plan(replica: &Replica) -> Option<QuiescePlan> {
     let (now, recent) = (replica.node.now(), Duration::from_millis(3 * replica.node.settings.heartbeat_ms));
-    let plan = |raft: &Raft| {
-        let (vote, last, members) = (raft.vote(), raft.applied()?, raft.membership().members());
+    let plan = |raft: View<'_>| {
+        let (vote, last, members) = (raft.vote, raft.applied()?, raft.members());
         // Quiesce only if all followers have responded recently. Otherwise the group would have no lease while the
         // leader waits for an unreachable follower.
-        let is_ready = |follower: &Progress| {
+        let is_ready = |follower: Follower| {
             follower.matched == Some(last) && follower.acknowledged_at.is_some_and(|at| now < at + recent)
         };
         // Do not quiesce during a leadership transfer: if it fails, the followers must be active to elect a leader.
-        let is_idle = raft.is_applied_up_to(last) && !replica.is_transferring(vote.term) && !members.changing;
+        let is_idle = raft.is_applied_up_to(last) && !replica.leases.is_transferring(vote.term) && !members.changing;
         let followers = members.voters.into_iter().chain(members.learners).filter(|(id, _)| *id != replica.id);
-        (is_idle && raft.as_leader()?.followers.values().all(is_ready)).then(|| QuiescePlan {
+        (is_idle && raft.leads() && raft.followers().all(is_ready)).then(|| QuiescePlan {
             vote,
             last,
             followers: followers.collect(),
         })
     };
-    replica.read(plan).flatten().filter(|_| replica.state.may_quiesce())
+    let has_no_proposals = replica.proposals.available_permits() == replica.node.settings.proposals_max;
+    replica.read(plan).flatten().filter(|_| has_no_proposals && replica.state.may_quiesce())
 }
 
 /// Quiesces the group if this replica is its leader and the group has been idle for long enough.
@@ -198,10 +211,9 @@ pub(crate) async fn ask_to_quiesce(
     to: ReplicaId,
     node: NodeId,
 ) -> bool {
-    let request = Request { to: to.0, vote, body: RequestBody::Quiesce { last } };
     let deadline = Duration::from_millis(2 * replica.node.settings.heartbeat_ms);
-    let answer = replica.node.call(node, Service::Raft, encode(&request), deadline).await;
-    answer.is_ok_and(|answer| decode(&answer) == Ok(Response::Quiescent))
+    let answer = replica.node.request((to, node), vote, RequestBody::Quiesce { last }, deadline).await;
+    matches!(answer, Ok(Response::Quiescent))
 }
 
 /// Maximum number of groups that are being quiesced concurrently.

@@ -1,29 +1,26 @@
 //! Handles Raft messages from other replicas.
 
 use crate::{
-    LogPosition, batch,
-    encoding::{Entry, VoteRecord, encode},
+    LogPosition,
+    adapter::{Entry, Instance},
+    batch,
+    encoding::{VoteRecord, encode},
     leader_search,
     node::Node,
     quiescence::{self, AppendHeader},
-    raft::{Raft, Reply},
     replica::Replica,
     snapshot,
     wire::{Request, RequestBody, Response, decode_entries, decode_request},
 };
 use bytes::Bytes;
 use futures::future::join_all;
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use stator_environment::{BoxFuture, Handler};
 use stator_item::{NodeId, ReplicaId};
 use stator_mutants::Mutant;
-use std::{
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{sync::Weak, time::Duration};
 
 const STOPPED: &str = "the replica has stopped";
-/// Interval at which the target of a leadership transfer checks whether the leader's last entries have arrived.
-const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) struct RaftHandler(pub(crate) Weak<Node>);
 
@@ -56,120 +53,145 @@ async fn answer(node: &Node, message: Bytes, is_batched: bool) -> Result<Bytes, 
         if replica.is_installing() {
             return Box::pin(snapshot::answer_installing(&replica, &request)).await;
         }
-        let Reply { response, durable } = answer_running(&replica, &request, rest).await?;
-        if let Some(durable) = durable {
-            durable.await.map_err(|_| STOPPED)?;
-        }
-        Ok(response)
+        let instance = replica.instance().map_err(|_| STOPPED)?;
+        let response = answer_running(&replica, &instance, &request, rest).await?;
+        // The log and the no-vote period may already belong to the next instance.
+        if instance.context.is_stopped() { Err(STOPPED.to_owned()) } else { Ok(response) }
     };
     let response = node.environment.timeout(timeout, response).await.ok_or("the replica did not respond in time")??;
     Ok(encode(&response))
 }
 
-async fn answer_running(replica: &Arc<Replica>, request: &Request, rest: Bytes) -> Result<Reply, String> {
+async fn answer_running(
+    replica: &Replica,
+    instance: &Instance,
+    request: &Request,
+    rest: Bytes,
+) -> Result<Response, String> {
     let vote = request.vote;
-    let response = match request.body {
+    match request.body {
         RequestBody::Append { previous, committed, entries_count } => {
             let entries = decode_entries(previous, entries_count, rest).map_err(|error| error.to_string())?;
-            return append(replica, AppendHeader { vote, committed, entries_count }, previous, &entries);
+            answer_append(replica, instance, AppendHeader { vote, committed, entries_count }, previous, entries).await
         }
-        RequestBody::Vote { last, for_transfer } => {
-            // A restarted replica refuses to vote for a while, even for a leadership transfer, because before the
-            // restart it may have acknowledged a different leader whose lease is still valid.
-            // Check this under the replica's lock, because the replica may be starting right now.
-            let vote = |raft: &mut Raft, now| {
-                refuse_early_votes(replica).map(|()| raft.on_vote(vote, last, for_transfer, now))
-            };
-            let reply = replica.update(vote).ok_or(STOPPED)??;
-            // The vote request may have deposed the group's leader, and the candidate may still lose the election. This
-            // replica must therefore search for a leader itself.
-            if replica.quiescence.is_quiescent() {
-                leader_search::forget_leader(replica);
-            }
-            return Ok(reply);
-        }
-        RequestBody::PreVote { last } => {
-            refuse_early_votes(replica)?;
-            let now = replica.node.now();
-            replica.read(|raft| raft.on_pre_vote(vote, last, now))
+        RequestBody::Vote { last, .. } | RequestBody::PreVote { last } => {
+            Box::pin(answer_vote(replica, instance, request, last)).await
         }
         RequestBody::MayCampaign { last } => {
             refuse_early_votes(replica)?;
             wake_successor(replica);
-            let own = replica.read(Raft::last);
-            own.map(|own| if own >= last { Response::MayCampaign } else { Response::TransferRefused })
+            Ok(if instance.last() >= last { Response::MayCampaign } else { Response::TransferRefused })
         }
-        RequestBody::Transfer { target, last } => Some(Box::pin(answer_transfer(replica, vote, target, last)).await?),
-        RequestBody::Quiesce { last } => Some(quiescence::quiesce(replica, vote, last)),
-        RequestBody::Inquire { last } => leader_search::answer(replica, vote, last),
-    };
-    Ok(Reply { response: response.ok_or(STOPPED)?, durable: None })
+        RequestBody::Transfer { target, last } => {
+            refuse_early_votes(replica)?;
+            if target == replica.id.0 {
+                wake_successor(replica);
+            }
+            let request = TransferLeaderRequest::new(vote.into(), target, last.map(Into::into));
+            let result = Box::pin(instance.with_clock(instance.raft.handle_transfer_leader(request))).await;
+            Ok(result.map_err(|_| STOPPED)?.map_or(Response::TransferRefused, |()| Response::Transferring))
+        }
+        RequestBody::Quiesce { last } => Ok(quiescence::quiesce(replica, vote, last)),
+        RequestBody::Inquire { last } => Ok(leader_search::answer(replica, vote, last).ok_or(STOPPED)?),
+    }
 }
 
-fn append(
-    replica: &Arc<Replica>,
+async fn answer_append(
+    replica: &Replica,
+    instance: &Instance,
     header: AppendHeader,
     previous: Option<LogPosition>,
-    entries: &[Entry],
-) -> Result<Reply, String> {
+    mut entries: Vec<Entry>,
+) -> Result<Response, String> {
     let AppendHeader { vote, committed, .. } = header;
-    if !vote.elected {
-        return Err("the sender of the append is not an elected leader".to_owned());
-    }
     // Refused entries still count as a heartbeat, so that this replica knows where to send commands.
     let unsynced = &replica.node.unsynced;
     let is_refused = !entries.is_empty() && (unsynced.is_stalled() || unsynced.is_full());
-    let entries = if is_refused { &[] } else { entries };
-    let append =
-        |raft: &mut Raft, now| (raft.on_append(vote, (previous, entries), committed, now), raft.applied(), now);
-    let (reply, applied, now) = replica.update(append).ok_or(STOPPED)?;
-    let reply = reply.map_err(|error| error.to_string()).inspect_err(|reason| replica.fail(reason.clone()))?;
-    if !matches!(reply.response, Response::HigherVote(_)) {
+    if is_refused {
+        entries.clear();
+    }
+    let response = append(instance, vote, (previous, entries), committed).await?;
+    if !matches!(response, Response::HigherVote(_)) {
         // Use the leader's commit index only once it points to an entry of the leader's own term. Until then, a new
         // leader does not know which entries are committed.
         if let Some(committed) = committed.filter(|committed| committed.term == vote.term) {
-            let applied = applied.map_or(0, |applied| applied.index);
-            replica.catch_up.lock().record_commit_index(committed.index, applied, now);
+            let applied = replica.applied_index();
+            replica.catch_up.lock().record_commit_index(committed.index, applied, replica.node.now());
         }
         quiescence::received_append(replica, &header);
     }
-    if is_refused && reply.response == Response::Appended {
+    if is_refused && response == Response::Appended {
         return Err("the append was rejected because the disk is stalled or too many log writes are pending".to_owned());
     }
-    Ok(reply)
+    Ok(response)
 }
 
-async fn answer_transfer(
-    replica: &Arc<Replica>,
-    leader: VoteRecord,
-    target: u64,
+/// Passes an append to openraft, which responds once the vote and the entries are durable.
+pub(crate) async fn append(
+    instance: &Instance,
+    vote: VoteRecord,
+    (previous, entries): (Option<LogPosition>, Vec<Entry>),
+    committed: Option<LogPosition>,
+) -> Result<Response, String> {
+    if !vote.elected || vote.candidate == *instance.raft.node_id() {
+        return Err("the sender of the append is not an elected leader".to_owned());
+    }
+    let positions = previous.into_iter().chain(entries.iter().map(|entry| entry.log_id.into()));
+    if !positions.map(|position| position.term).chain([vote.term]).is_sorted() {
+        return Err("the terms of the append are out of order".to_owned());
+    }
+    let (prev_log_id, leader_commit) = (previous.map(Into::into), committed.map(Into::into));
+    let request = AppendEntriesRequest { vote: vote.into(), prev_log_id, entries, leader_commit };
+    Ok(match instance.raft.append_entries(request).await.map_err(|_| STOPPED)? {
+        Ok(_) => Response::Appended,
+        Err(AppendError::HigherVote(vote)) => Response::HigherVote(vote.into()),
+        Err(AppendError::Conflict { hint, .. }) => {
+            Response::Conflict { hint: hint.map(|hint| hint.log_ids.into_iter().map(Into::into).collect()) }
+        }
+    })
+}
+
+/// Handles a request for a vote or a pre-vote, from a candidate whose log ends at `last`.
+async fn answer_vote(
+    replica: &Replica,
+    instance: &Instance,
+    Request { vote, body, .. }: &Request,
     last: Option<LogPosition>,
 ) -> Result<Response, String> {
+    // A restarted replica refuses to vote for a while, even for a leadership transfer, because before the restart it
+    // may have acknowledged a different leader whose lease is still valid.
     refuse_early_votes(replica)?;
-    if target == replica.id.0 {
-        wake_successor(replica);
+    let (own, for_transfer) =
+        (instance.read(|raft| raft.vote), matches!(body, RequestBody::Vote { for_transfer: true, .. }));
+    if vote.elected || vote.candidate == replica.id.0 || !replica.leases.may_grant(for_transfer) {
+        return Ok(Response::Voted { vote: own, granted: false, last: instance.last() });
     }
-    let node = &replica.node;
-    let deadline = node.now() + Duration::from_millis(node.settings.election_ms_min);
-    while node.now() < deadline {
-        let transfer =
-            |raft: &mut Raft, now| refuse_early_votes(replica).map(|()| raft.on_transfer(leader, target, last, now));
-        if let Some(response) = replica.update(transfer).ok_or(STOPPED)?? {
-            return Ok(response);
-        }
-        node.environment.sleep(TRANSFER_POLL_INTERVAL).await;
-    }
-    Ok(Response::TransferRefused)
+    // A transfer means that the leases of all earlier terms have ended, whichever leader this replica knows.
+    let leadership_transfer_from = for_transfer.then(|| own.into());
+    let request = VoteRequest { vote: (*vote).into(), last_log_id: last.map(Into::into), leadership_transfer_from };
+    let response = if matches!(body, RequestBody::PreVote { .. }) {
+        instance.raft.pre_vote(request).await
+    } else {
+        instance.raft.vote(request).await
+    };
+    let response = response.map_err(|_| STOPPED)?;
+    // Check again, because this replica may have renewed its lease and stepped down while the request was queued.
+    let granted = response.vote_granted && replica.leases.may_grant(for_transfer);
+    Ok(Response::Voted { vote: response.vote.into(), granted, last: response.last_log_id.map(Into::into) })
 }
 
 /// Wakes the target of a leadership transfer. The old leader no longer sends heartbeats, so the target's Raft timers
 /// must run, in case a message of the transfer is lost.
-fn wake_successor(replica: &Arc<Replica>) {
+fn wake_successor(replica: &Replica) {
     if !stator_mutants::is(Mutant::SuccessorStaysQuiescent) {
         quiescence::wake(replica);
     }
 }
 
 pub(crate) fn refuse_early_votes(replica: &Replica) -> Result<(), String> {
-    if replica.may_vote() { Ok(()) } else { Err("the replica has just started and does not vote yet".to_owned()) }
+    if replica.leases.may_vote() {
+        Ok(())
+    } else {
+        Err("the replica has just started and does not vote yet".to_owned())
+    }
 }

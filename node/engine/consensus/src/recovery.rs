@@ -3,8 +3,8 @@
 
 use crate::{
     ConsensusError, Group, Groups, LogPosition,
-    encoding::{Entry, Payload, VoteRecord},
-    raft::MembershipRecord,
+    adapter::{Entry, Payload},
+    encoding::{VoteRecord, membership_of},
     replica::Core,
 };
 use bytes::Bytes;
@@ -29,7 +29,7 @@ impl Group {
     /// would apply all of them.
     pub fn proposals_after(&self, position: Option<LogPosition>) -> Result<Vec<Bytes>, DiskError> {
         let entries = self.0.log().read_all(position.map_or(0, |position| position.index + 1), u64::MAX)?;
-        let proposal = |entry: Entry| if let Payload::Normal(bytes) = entry.payload { Some(bytes) } else { None };
+        let proposal = |entry: Entry| if let Payload::Normal(proposal) = entry.payload { proposal.0 } else { None };
         Ok(entries.into_iter().filter_map(proposal).collect())
     }
 
@@ -43,8 +43,8 @@ impl Group {
         let term = log.summary()?.vote.map_or(0, |vote| vote.term) + TERMS_SKIPPED;
         let index = log.last()?.map_or(0, |last| last.index + 1);
         log.save_vote_durably(VoteRecord { term, candidate: replica.id.0, elected: false }).await?;
-        let payload = Payload::Membership(MembershipRecord::new(&[(replica.id, replica.node.id)], &[]));
-        log.append_durably(&[Entry { position: LogPosition { term, index }, payload }]).await?;
-        replica.start()
+        let payload = Payload::Membership(membership_of(&[(replica.id, replica.node.id)], &[]));
+        log.append_durably(&[Entry { log_id: LogPosition { term, index }.into(), payload }]).await?;
+        replica.start().await
     }
 }

@@ -16,7 +16,7 @@ mod send;
 pub(crate) use installing::answer_installing;
 pub(crate) use outgoing::OutgoingSnapshots;
 pub(crate) use receive::{IncomingSnapshot, SnapshotHandler};
-pub(crate) use send::send;
+pub(crate) use send::{SendError, send};
 
 use std::time::Duration;
 

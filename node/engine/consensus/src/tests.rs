@@ -4,12 +4,13 @@
 
 #[allow(dead_code, reason = "most of this harness is used only by the tests of whole groups")]
 #[path = "../tests/groups/harness.rs"]
-mod harness;
+pub(crate) mod harness;
 #[path = "../tests/groups/log.rs"]
 mod log;
 #[path = "../tests/groups/state.rs"]
 mod state;
 
+mod adapter;
 mod components;
 mod fixture;
 mod following;
@@ -25,8 +26,8 @@ mod stored;
 
 use crate::{
     Activity, ConsensusError, Leadership, LogPosition, ProposeError, Settings,
-    encoding::{Entry, Payload, VoteRecord, encode, encode_entry},
-    raft::MembershipRecord,
+    adapter::{Entry, Payload, Proposal},
+    encoding::{VoteRecord, encode, encode_entry, membership_of},
     wire::{RequestBody, Response},
 };
 use bytes::Bytes;
@@ -79,24 +80,23 @@ fn led_by(term: u64, number: u64) -> Leadership {
     Leadership { term, leader: Some((replica(number), node(number))), leads: number == 1 }
 }
 
-fn membership(voters: &[&[u64]], learners: &[u64]) -> MembershipRecord {
-    let sets = voters.iter().map(|set| set.iter().map(|number| replica(*number).0).collect()).collect();
-    let nodes = voters.iter().copied().flatten().chain(learners).map(|number| (replica(*number).0, *number));
-    MembershipRecord { position: None, voters: sets, nodes: nodes.collect() }
+fn members_entry(position: LogPosition, voters: &[u64], learners: &[u64]) -> Entry {
+    let membership = membership_of(&members(voters.to_vec()), &members(learners.to_vec()));
+    Entry { log_id: position.into(), payload: Payload::Membership(membership) }
 }
 
-fn members_entry(position: LogPosition, voters: &[u64], learners: &[u64]) -> Entry {
-    Entry { position, payload: Payload::Membership(membership(&[voters], learners)) }
+fn entry(position: LogPosition, bytes: Bytes) -> Entry {
+    Entry { log_id: position.into(), payload: Payload::Normal(Proposal(Some(bytes))) }
+}
+
+fn conflict(hint: &[LogPosition]) -> Response {
+    Response::Conflict { hint: Some(hint.to_vec()) }
 }
 
 /// Returns log entries of `term` for `indexes`. The payload of each entry is its index.
-fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
-    let entry = |index| Entry { position: at(term, index), payload: Payload::Normal(payload(index)) };
+pub(crate) fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
+    let entry = |index| entry(at(term, index), payload(index));
     indexes.map(entry).collect()
-}
-
-fn encoded(entries: &[Entry]) -> Vec<Bytes> {
-    entries.iter().map(encode_entry).collect()
 }
 
 fn payloads(indexes: RangeInclusive<u64>) -> Vec<Bytes> {

@@ -1,8 +1,10 @@
 //! Wire format of the messages between replicas: a small header, followed by entries in the log's encoding.
 
 use crate::{
-    LogPosition, batch,
-    encoding::{Entry, VoteRecord, damaged, decode_entry, decode_membership, encode},
+    LogPosition,
+    adapter::Entry,
+    batch,
+    encoding::{VoteRecord, damaged, decode_entry, decode_membership, encode, entry_parts},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -64,7 +66,10 @@ pub(crate) enum RequestBody {
 pub(crate) enum Response {
     Appended,
     /// The receiver's entry at `previous` is missing or has a different term.
-    Conflict,
+    Conflict {
+        /// The receiver's last committed entry, and the last entry of each later term. They save the leader a search.
+        hint: Option<Vec<LogPosition>>,
+    },
     HigherVote(VoteRecord),
     Voted {
         vote: VoteRecord,
@@ -128,15 +133,17 @@ pub(crate) fn head_is_valid(head: &SnapshotHead) -> bool {
 }
 
 /// Encodes a request header, followed by `entries` in the log's encoding.
-pub(crate) fn encode_append(request: &impl Record, entries: &[Bytes]) -> Bytes {
+pub(crate) fn encode_append(request: &impl Record, entries: &[Entry]) -> Bytes {
     let header = encode(request);
-    let entries_bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
+    let entries: Vec<_> = entries.iter().map(entry_parts).collect();
+    let entries_bytes: usize = entries.iter().map(|(header, body)| 4 + header.len() + body.len()).sum();
     let mut message = BytesMut::with_capacity(header.len() + entries_bytes);
     message.put_slice(&header);
-    for entry in entries {
+    for (header, body) in entries {
         // The cast is safe, because `entry_bytes_max` keeps entries far below 4 GiB.
-        message.put_u32_le(entry.len() as u32);
-        message.put_slice(entry);
+        message.put_u32_le((header.len() + body.len()) as u32);
+        message.put_slice(&header);
+        message.put_slice(&body);
     }
     message.freeze()
 }

@@ -21,7 +21,7 @@ use batch::Batch;
 use evaluation::{Evaluation, EvaluationOutcome, PendingReply};
 use futures::{StreamExt, stream::FuturesUnordered};
 use stator_commands::{AdvanceLowWaterMark, Command, CommandId, EntryNumber, Refusal, transactions::ForgetRequests};
-use stator_consensus::{Activity, Group, Leadership, ProposeError};
+use stator_consensus::{Group, Leadership, ProposeError};
 use stator_environment::{AgeClock, BoxFuture, Family, MaxReadTier};
 use stator_item::Timestamp;
 use stator_mutants::Mutant;
@@ -175,7 +175,7 @@ impl Leader {
                 Event::Leadership | Event::Applied => {}
                 Event::Proposal(proposal) => self.on_proposal(proposal),
                 Event::Confirmed(answer, confirmed) => self.on_confirmed(*answer, confirmed),
-                Event::Commands if self.is_quiescent() => self.wake(),
+                Event::Commands if self.needs_waking() => self.wake(),
                 Event::Commands => {
                     if self.batch.commands().len() >= self.shared.settings.commands_ahead_min {
                         self.flush().await;
@@ -263,11 +263,11 @@ impl Leader {
         self.unconfirmed.clear();
     }
 
-    fn is_quiescent(&self) -> bool {
-        self.evaluation.is_some() && self.group.activity() == Activity::Quiescent
+    fn needs_waking(&self) -> bool {
+        self.evaluation.is_some() && self.group.needs_read_index()
     }
 
-    /// Starts waking the quiescent group. The batched commands wait until it is awake.
+    /// Starts the ReadIndex after which the group accepts proposals again. The batched commands wait for it.
     fn wake(&mut self) {
         let commands = self.batch.take();
         let group = self.group.clone();
@@ -281,7 +281,7 @@ impl Leader {
             return self.on_commands(commands).await;
         }
         for queued in commands {
-            queued.answer(Err(Refusal::Unavailable("the quiescent Raft group could not be woken".to_owned())));
+            queued.answer(Err(Refusal::Unavailable("no quorum has confirmed the leader".to_owned())));
         }
     }
 
@@ -448,7 +448,7 @@ impl Leader {
         };
         // Wake a quiescent Raft group only to expire request tokens, because their memory limit is shared with other
         // partitions. Dropping old command ids can wait.
-        if self.is_quiescent() {
+        if self.needs_waking() {
             if requests_due.is_some() && self.waking.is_none() {
                 self.wake();
             }

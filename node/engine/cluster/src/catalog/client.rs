@@ -9,7 +9,7 @@ use super::{
 use crate::{error::ChangeError, partition_client::Deadline};
 use parking_lot::RwLock;
 use stator_catalog::{Change, ChangeId, Outcome, Stamp, encode_change};
-use stator_consensus::{Activity, ConsensusError, Group, ProposeError};
+use stator_consensus::{ConsensusError, Group, ProposeError};
 use stator_environment::{Environment, Network, Service};
 use stator_item::{NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
@@ -159,9 +159,9 @@ impl CatalogClient {
     }
 }
 
-/// Wakes a quiescent Raft group with one round of messages, because a quiescent group accepts no proposals.
+/// Makes a Raft group accept proposals again, for example after quiescence, with one round of messages.
 pub(crate) async fn wake(group: &Group, within: Duration) -> Result<(), Answer> {
-    if group.activity() == Activity::Active {
+    if !group.needs_read_index() {
         return Ok(());
     }
     match group.read_index(within).await {

@@ -23,12 +23,12 @@ pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> R
     match (&request.body, summary.purged) {
         (RequestBody::Append { .. }, _) if own.term > request.vote.term => Ok(Response::HigherVote(own)),
         (RequestBody::Append { previous, .. }, _) => {
-            replica.start_no_vote_period();
+            replica.leases.start_no_vote_period();
             if incoming.as_ref().is_some_and(|incoming| !incoming.is_abandoned(request.vote, replica.node.now())) {
                 return Err(busy());
             }
             *incoming = None;
-            Ok(if previous.is_some() { Response::Conflict } else { Response::NeedsSnapshot })
+            Ok(if previous.is_some() { Response::Conflict { hint: Some(Vec::new()) } } else { Response::NeedsSnapshot })
         }
         (RequestBody::Inquire { .. }, _) => Ok(Response::NotLeading),
         (RequestBody::Vote { last, .. } | RequestBody::PreVote { last }, Some((_, PurgeMark::Installing(end))))
@@ -47,7 +47,7 @@ pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> R
 /// Returns whether to grant a vote under Raft's rule: one vote per term, and only for a candidate whose log is at least
 /// as up to date.
 fn grants_vote((own, end): (VoteRecord, LogPosition), (requested, last): (VoteRecord, Option<LogPosition>)) -> bool {
-    !requested.elected && requested.supersedes(own) && last >= Some(end)
+    !requested.elected && (requested == own || requested.term > own.term) && last >= Some(end)
 }
 
 async fn cast_vote(

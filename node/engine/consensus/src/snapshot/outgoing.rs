@@ -34,6 +34,12 @@ impl OutgoingSnapshots {
         receivers.values().map(|(progress, _)| progress.last.index).min()
     }
 
+    /// Returns the progress of `receiver` if it has recently installed a snapshot.
+    pub(super) fn installed(&self, receiver: ReplicaId, now: Duration) -> Option<Progress> {
+        let (progress, until) = *self.0.lock().get(&receiver)?;
+        (progress.is_installed && now < until).then_some(progress)
+    }
+
     pub(crate) fn received_bytes(&self) -> BTreeMap<ReplicaId, u64> {
         self.0.lock().iter().map(|(receiver, (progress, _))| (*receiver, progress.bytes)).collect()
     }

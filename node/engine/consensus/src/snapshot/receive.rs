@@ -4,9 +4,9 @@ use super::CHUNK_TIMEOUT;
 use crate::{
     Applied, ConsensusError, LogPosition, SnapshotSink,
     encoding::{VoteRecord, encode},
+    log_store::LogSummary,
     node::Node,
-    raft::Raft,
-    replica::Replica,
+    replica::{Core, Replica},
     wire::{
         ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_entries,
         decode_snapshot_request, head_is_valid, split_chunk,
@@ -19,7 +19,6 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::oneshot;
 
 /// A snapshot that has been partly received.
 pub(crate) struct IncomingSnapshot {
@@ -64,10 +63,9 @@ impl Handler for SnapshotHandler {
             let chunk_bytes = matches!(request.body, SnapshotBody::Chunk { .. }).then_some(rest.len());
             // Use a task, because this future is dropped if the sender gives up. The replica's lock would then be
             // released while a blocking thread still writes rows, and the next installation could overtake it.
-            let (sender, answered) = oneshot::channel();
             let receiver = node.clone();
-            node.spawn("snapshot message", async move { drop(sender.send(answer(&receiver, request, rest).await)) });
-            let response = answered.await.map_err(|_| SHUTTING_DOWN)??;
+            let answered = node.complete("snapshot message", async move { answer(&receiver, request, rest).await });
+            let response = answered.await.ok_or(SHUTTING_DOWN)??;
             // A late response slows the sender down. Only the sender knows whether this is a repair, and it applies the
             // lower limit if it is not.
             if let (Some(bytes), SnapshotResponse::Continue) = (chunk_bytes, &response) {
@@ -143,7 +141,7 @@ fn check_offer(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Re
             Ok(SnapshotResponse::Continue)
         };
     }
-    match replica.read(Raft::applied) {
+    match replica.read(|raft| raft.applied()) {
         Some(applied) if applied >= Some(position) => Ok(SnapshotResponse::UpToDate),
         Some(_) => Ok(SnapshotResponse::Continue),
         None => Err("the replica is closed".to_owned()),
@@ -160,13 +158,16 @@ async fn start_install(
     if !head_is_valid(&head) {
         return Err("the snapshot has an invalid membership record".to_owned());
     }
-    // Delay voting as after a restart, because the Raft instance may have acknowledged a leader's lease.
-    replica.start_no_vote_period();
-    // Stop only if the snapshot is still wanted: the replica may have voted or applied entries since the offer's check.
-    if !replica.stop_to_install(|raft| raft.vote().term <= vote.term && raft.applied() < Some(head.position)) {
+    let log = replica.log();
+    // The replica may have voted or purged entries since the offer's check.
+    let is_wanted = |stored: LogSummary| {
+        stored.vote.unwrap_or_default().term <= vote.term && stored.applied_mark() < Some(head.position)
+    };
+    if !replica.is_installing() && !replica.stop_if(Core::Installing, || log.summary().is_ok_and(is_wanted)) {
         return Err("the snapshot has become outdated".to_owned());
     }
-    let log = replica.log();
+    // Delay voting as after a restart, because the Raft instance may have acknowledged a leader's lease.
+    replica.leases.start_no_vote_period();
     let started = async {
         let summary = log.summary()?;
         log.begin_install(head.position)?;
@@ -201,7 +202,7 @@ async fn write_chunk(
 ) -> Result<IncomingSnapshot, String> {
     current.next += 1;
     current.last_received_at = replica.node.now();
-    replica.start_no_vote_period();
+    replica.leases.start_no_vote_period();
     replica.node.metrics.snapshot_received_bytes.inc_by(chunk.len() as u64);
     blocking(replica, move || current.sink.chunk(chunk).map(|()| current)).await.map_err(|error| match error {
         DiskError::Full { .. } => fail_installation(replica, &error),
@@ -219,7 +220,7 @@ async fn append_entries(
     entries: Bytes,
 ) -> Result<(), String> {
     let entries = decode_entries(Some(previous), count, entries).map_err(|error| error.to_string())?;
-    let last = entries.last().map_or(previous, |entry| entry.position);
+    let last = entries.last().map_or(previous, |entry| entry.log_id.into());
     current.last_received_at = replica.node.now();
     // These entries are a retry, because the response to them was lost.
     if last <= current.last {
@@ -245,7 +246,7 @@ async fn finish(replica: &Arc<Replica>, snapshot: IncomingSnapshot) -> Result<()
     // lacked the entries after the snapshot, so it must not acknowledge them before.
     let synced = async { log.save_vote_durably(log.summary()?.vote.unwrap_or_default()).await };
     synced.await.map_err(|error| fail_replica(replica, &error))?;
-    match replica.start() {
+    match replica.start().await {
         Ok(()) => {
             replica.node.metrics.snapshots_received.inc();
             Ok(())

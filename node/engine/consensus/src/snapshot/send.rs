@@ -3,11 +3,14 @@
 use super::{CHUNK_TIMEOUT, outgoing::Progress};
 use crate::{
     LogPosition, Member, SnapshotSource,
-    encoding::{VoteRecord, encode, entry_term},
-    log_store::damaged,
-    raft::{Raft, Snapshot},
+    adapter::Entry,
+    encoding::{VoteRecord, encode},
     replica::Replica,
-    wire::{ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, encode_append, encode_chunk},
+    send::{self, AppendKind},
+    wire::{
+        ChunkKind, Request, RequestBody, Response, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse,
+        encode_append, encode_chunk,
+    },
 };
 use bytes::Bytes;
 use stator_environment::{DiskError, NetworkError, Priority, Service};
@@ -25,17 +28,8 @@ const HEALTHY_VOTERS_MIN: usize = 3;
 /// A voter counts as responding for this long after its last response.
 const RESPONDING_FOR: Duration = Duration::from_secs(5);
 
-/// The result of a snapshot transfer that has not failed.
-enum Sent {
-    /// The receiver's state has reached `position`, and it was sent the log entries from there to `last`.
-    Installed {
-        position: LogPosition,
-        last: LogPosition,
-    },
+pub(crate) enum SendError {
     HigherVote(VoteRecord),
-}
-
-enum SendError {
     /// The transfer may be retried.
     Failed(String),
     Disk(DiskError),
@@ -47,29 +41,22 @@ fn failed(reason: impl ToString) -> SendError {
     SendError::Failed(reason.to_string())
 }
 
-/// Sends a snapshot, and reports the result to the leader.
-pub(crate) async fn send(replica: Arc<Replica>, Snapshot { to, vote, cancelled }: Snapshot) {
-    let Some(instance) = replica.read(Raft::instance) else { return };
-    let transfer = replica.node.environment.random.next_u64();
-    let mut sender = Sender { replica: &replica, to, vote, transfer, bytes: 0 };
-    let sent = tokio::select! {
-        biased;
-        _ = cancelled => return,
-        sent = sender.offer() => sent,
-    };
-    let installed = match sent {
-        Ok(Sent::Installed { position, last }) => Some((position, last)),
-        Ok(Sent::HigherVote(higher)) => {
-            replica.update(|raft, now| raft.observe(higher, now));
-            None
+/// Brings a follower at least to `position`, which this leader has applied.
+///
+/// openraft takes a success for an acknowledgement that extends the lease, so the transfer ends with an append.
+pub(crate) async fn send(replica: &Replica, to: Member, vote: VoteRecord, position: LogPosition) -> SendResult<()> {
+    let mut sender = Sender { replica, to, vote, transfer: replica.node.environment.random.next_u64(), bytes: 0 };
+    // openraft does not know of the entries that were sent with the last snapshot. It asks for another if they have
+    // been purged, although the follower lacks only later ones.
+    if let Some(progress) = replica.outgoing.installed(to.0, replica.node.now()) {
+        sender.bytes = progress.bytes;
+        if sender.append(progress.last.min(position), position).await? {
+            return Ok(());
         }
-        Err(SendError::Disk(error)) => return replica.fail_instance(instance, error.to_string()),
-        Err(SendError::Failed(reason)) => {
-            tracing::debug!(replica = replica.id.0, to = to.0.0, reason, "failed to send a snapshot; will retry");
-            None
-        }
-    };
-    _ = replica.lead(|leading, _| leading.on_snapshot_result(to.0.0, vote, installed));
+        sender.bytes = 0;
+    }
+    sender.offer(position).await?;
+    if sender.append(position, position).await? { Ok(()) } else { Err(failed("the receiver has lost the snapshot")) }
 }
 
 fn no_snapshot_error() -> SendError {
@@ -87,18 +74,17 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     /// Offers a snapshot, and takes one only if the receiver accepts, because a receiver may be unreachable for long.
-    async fn offer(&mut self) -> SendResult<Sent> {
-        let position = self.replica.read(Raft::applied).flatten().ok_or_else(no_snapshot_error)?;
+    async fn offer(&mut self, position: LogPosition) -> SendResult<()> {
         let offer = encode(&self.request(SnapshotBody::Offer { position }));
         let answer = self.replica.node.call(self.to.1, Service::Snapshot, offer, CHUNK_TIMEOUT).await;
         match decode(&answer.map_err(failed)?).map_err(failed)? {
-            SnapshotResponse::HigherVote(higher) => Ok(Sent::HigherVote(higher)),
-            SnapshotResponse::UpToDate => Ok(Sent::Installed { position, last: position }),
-            SnapshotResponse::Continue => self.send_state(self.replica.gate.pin().map_err(SendError::Disk)?).await,
+            SnapshotResponse::HigherVote(higher) => Err(SendError::HigherVote(higher)),
+            SnapshotResponse::UpToDate => Ok(()),
+            SnapshotResponse::Continue => self.send_state(self.replica.pin().map_err(SendError::Disk)?).await,
         }
     }
 
-    async fn send_state(&mut self, source: Arc<dyn SnapshotSource>) -> SendResult<Sent> {
+    async fn send_state(&mut self, source: Arc<dyn SnapshotSource>) -> SendResult<()> {
         let (node, applied) = (&self.replica.node, source.applied());
         let position = applied.position.ok_or_else(no_snapshot_error)?;
         let mut last = position;
@@ -123,7 +109,7 @@ impl Sender<'_> {
             let answer = self.call(encode_chunk(&request, is_end, &chunk)).await.map_err(failed)?;
             self.bytes += chunk.len() as u64;
             match (decode(&answer).map_err(failed)?, is_end) {
-                (SnapshotResponse::HigherVote(higher), _) => return Ok(Sent::HigherVote(higher)),
+                (SnapshotResponse::HigherVote(higher), _) => return Err(SendError::HigherVote(higher)),
                 (SnapshotResponse::UpToDate, true) => break,
                 (SnapshotResponse::Continue, false) => cursor = next,
                 (answer, _) => return Err(failed(format!("unexpected response {answer:?}"))),
@@ -131,7 +117,32 @@ impl Sender<'_> {
         }
         self.record_progress(last, true);
         node.metrics.snapshots_sent.inc();
-        Ok(Sent::Installed { position, last })
+        Ok(())
+    }
+
+    /// Sends the committed entries after `last` up to `goal` as ordinary appends, or one empty append if there are
+    /// none. Returns `false` if they have been purged or the receiver lacks `last`.
+    async fn append(&self, mut last: LogPosition, goal: LogPosition) -> SendResult<bool> {
+        loop {
+            // `last` may be from an earlier term of this leader, and have been replaced since.
+            let log = self.replica.log();
+            if last != goal && log.position_at(last.index).map_err(SendError::Disk)? != Some(last) {
+                return Ok(false);
+            }
+            let entries = self.entries_after(last, goal.index + 1)?;
+            let next = entries.last().map_or(last, |entry| entry.log_id.into());
+            let (previous, entries_count) = (Some(last), entries.len() as u32);
+            let body = RequestBody::Append { previous, committed: Some(goal), entries_count };
+            let header = Request { to: self.to.0.0, vote: self.vote, body };
+            match send::append(self.replica, self.to.1, AppendKind::Retry, header, entries).await {
+                Some(Response::Appended) if next == last => return Ok(last == goal),
+                Some(Response::Appended) => last = next,
+                Some(Response::HigherVote(higher)) => return Err(SendError::HigherVote(higher)),
+                Some(_) => return Ok(false),
+                None => return Err(failed("the append was refused or has timed out")),
+            }
+            self.record_progress(last, true);
+        }
     }
 
     /// Returns `Repair` if the group lacks a working voter, and `Normal` if the snapshot only moves a replica.
@@ -139,34 +150,34 @@ impl Sender<'_> {
         let now = self.replica.node.now();
         let healthy_voters = self.replica.read(|raft| {
             let is_recent = |at: Duration| now < at + RESPONDING_FOR;
-            let responding = raft.followers().filter(|(_, follower)| follower.acknowledged_at.is_some_and(is_recent));
-            let others = responding.map(|(id, _)| *id).filter(|id| *id != self.to.0.0);
-            others.chain([self.replica.id.0]).filter(|id| raft.membership().is_voter(*id)).count()
+            let responding = raft.followers().filter(|follower| follower.acknowledged_at.is_some_and(is_recent));
+            let others = responding.map(|follower| follower.id).filter(|id| *id != self.to.0.0);
+            others.chain([self.replica.id.0]).filter(|id| raft.is_voter(*id)).count()
         });
         if healthy_voters < Some(HEALTHY_VOTERS_MIN) { Priority::Repair } else { Priority::Normal }
     }
 
     /// Sends the log entries after `last`, until fewer than `at_least` remain.
     async fn send_entries(&self, last: &mut LogPosition, at_least: u64) -> SendResult<()> {
-        let end = self.replica.read(Raft::last).flatten().ok_or_else(|| failed("the replica has stopped"))?.index;
+        let end = self.replica.log().last().map_err(SendError::Disk)?.unwrap_or_default().index;
+        self.replica.instance().map_err(failed)?;
         while last.index + at_least <= end {
-            let entries = self.entries_after(*last)?;
+            let entries = self.entries_after(*last, u64::MAX)?;
             let sent = entries
                 .last()
                 .ok_or_else(|| failed("entries written during the snapshot were purged before they could be sent"))?;
-            let term = entry_term(sent).map_err(damaged).map_err(SendError::Disk)?;
             let body = SnapshotBody::Entries { transfer: self.transfer, previous: *last, count: entries.len() as u32 };
             self.call(encode_append(&self.request(body), &entries)).await.map_err(failed)?;
-            *last = LogPosition { term, index: last.index + entries.len() as u64 };
+            *last = sent.log_id.into();
             self.record_progress(*last, false);
         }
         Ok(())
     }
 
-    /// Returns the encoded entries after `last` in this leader's log, or an empty list if they have been purged.
-    fn entries_after(&self, last: LogPosition) -> SendResult<Vec<Bytes>> {
+    /// Returns the first entries after `last` and before the index `end`, or an empty list if they have been purged.
+    fn entries_after(&self, last: LogPosition, end: u64) -> SendResult<Vec<Entry>> {
         let log = self.replica.log();
-        let entries = log.read_encoded(last.index + 1, u64::MAX).map_err(SendError::Disk)?;
+        let entries = log.read(last.index + 1, end).map_err(SendError::Disk)?;
         // Check the term after reading the entries. A new leader's vote is saved before its entries, so an unchanged
         // term proves that the entries are from this leader's log.
         match log.summary().map_err(SendError::Disk)?.vote {

@@ -1,7 +1,7 @@
 //! Tests of small components in isolation: settings, encodings, write tracking and throttling.
 
 use super::*;
-use crate::{Members, encoding::decode_entry, wire::decode_entries};
+use crate::{encoding::decode_entry, wire::decode_entries};
 use stator_environment::Priority;
 use stator_format::FormatError;
 
@@ -31,13 +31,6 @@ fn append_timeout_grows_with_the_size_of_the_message() {
     let settings = Settings::default();
     assert_eq!(settings.append_timeout(1_000), settings.message_timeout());
     assert_eq!(settings.append_timeout(20 << 20).as_millis(), 6_250);
-}
-
-#[test]
-fn joint_membership_lists_both_old_and_new_voters() {
-    let record = membership(&[&[1, 2], &[2, 3]], &[4]).at(LAST);
-    let (voters, learners) = (members(1..=3).into_iter().collect(), members([4]).into_iter().collect());
-    assert_eq!(record.members(), Members { voters, learners, position: Some(LAST), changing: true });
 }
 
 #[test]

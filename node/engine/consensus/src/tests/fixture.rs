@@ -137,7 +137,7 @@ fn accept(recorded: RecordedRequest, end: &mut Option<u64>) -> Bytes {
             RequestBody::Append { previous, entries_count, .. } if append(previous, entries_count) => {
                 Response::Appended
             }
-            RequestBody::Append { .. } => Response::Conflict,
+            RequestBody::Append { .. } => Response::Conflict { hint: None },
             RequestBody::Vote { .. } | RequestBody::PreVote { .. } => {
                 Response::Voted { vote: recorded.vote, granted: true, last: None }
             }
@@ -214,7 +214,7 @@ impl Peer {
     }
 
     async fn send(&self, body: RequestBody, entries: &[Entry]) -> Option<Response> {
-        let message = encode_append(&Request { to: replica(1).0, vote: self.vote, body }, &encoded(entries));
+        let message = encode_append(&Request { to: replica(1).0, vote: self.vote, body }, entries);
         Some(decode(&self.call(Service::Raft, message).await?).expect("the response should decode"))
     }
 

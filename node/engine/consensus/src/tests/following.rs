@@ -12,7 +12,7 @@ fn follower_applies_committed_entries_and_adopts_a_newer_leaders_log() {
         let (old, new) = (fixture.peer(LEADER), fixture.peer(leader(3, 3)));
         assert_eq!(old.append(LAST, &entries(2, 6..=9), at(2, 6)).await, Some(Response::Appended));
         assert_eq!((fixture.cluster.state(1).payloads(), fixture.leadership()), (payloads(1..=6), led_by(2, 2)));
-        assert_eq!(new.append(at(3, 10), &[], LAST).await, Some(Response::Conflict));
+        assert_eq!(new.append(at(3, 10), &[], LAST).await, Some(conflict(&[at(2, 6), at(2, 9)])));
         assert_eq!(new.append(at(2, 7), &entries(3, 8..=8), LAST).await, Some(Response::Appended));
         assert_eq!(old.heartbeat(at(2, 9)).await, Some(Response::HigherVote(new.vote)));
         assert_eq!((fixture.cluster.state(1).payloads(), fixture.leadership()), (payloads(1..=6), led_by(3, 3)));
@@ -230,7 +230,7 @@ fn batched_heartbeats_are_answered_independently() {
         let answers = fixture.peer(LEADER).call(Service::Raft, batch::join(&sent)).await.and_then(batch::split);
         assert_eq!(
             answers,
-            Some(vec![Bytes::new(), encode(&Response::Appended), Bytes::new(), encode(&Response::Conflict)])
+            Some(vec![Bytes::new(), encode(&Response::Appended), Bytes::new(), encode(&conflict(&[LAST]))])
         );
         assert!(
             start.elapsed() < ms(fixture.cluster.settings.heartbeat_ms),

@@ -104,7 +104,7 @@ fn proposal_with_unknown_outcome_returns_a_lost_or_stopped_error_instead_of_not_
 
 #[test]
 fn rejected_appends_do_not_commit_the_entry_or_crash_the_leader() {
-    for answer in [Response::Conflict, Response::NeedsSnapshot, Response::Active] {
+    for answer in [Response::Conflict { hint: None }, Response::NeedsSnapshot, Response::Active] {
         run(async {
             let fixture = Fixture::new(settings()).await;
             fixture.on(&[2, 3], APPENDS, respond(answer));

@@ -91,11 +91,11 @@ fn voter_change_requires_a_reachable_majority_of_the_new_voters() {
 
 #[test]
 fn new_membership_change_completes_or_reverts_one_that_timed_out_in_joint_consensus() {
-    for voters in [vec![1, 2], vec![1, 2, 3]] {
+    for voters in [vec![1], vec![1, 2, 3]] {
         run(async {
             let fixture = Fixture::leader(quiescing()).await;
             fixture.on(&[2, 3], &[Kind::Entries], Reaction::AcceptAfter(200));
-            fixture.change(&[1, 2], &[], ms(100)).await.expect_err("the change should time out");
+            fixture.change(&[1], &[], ms(100)).await.expect_err("the change should time out");
             assert_eq!(current_members(&fixture), (vec![1, 2, 3], vec![], true));
             if voters.len() == 3 {
                 assert!(!fixture.sends(&[Kind::Quiesce], 2_000).await);
@@ -167,8 +167,20 @@ fn leadership_transfer_is_sent_only_after_the_leader_has_no_valid_leases() {
             assert_eq!(transfer_request.message, Message::Raft(RequestBody::Transfer { target: replica(3).0, last }));
             assert!(transfer_request.at >= granted_at + CLOCK_RATIO * ms(200));
         };
-        let (outcome, ()) = tokio::join!(transfer(&fixture, 3), watch);
+        let group = fixture.group();
+        let (outcome, ()) = tokio::join!(group.transfer(replica(3), ms(1_000)), watch);
         assert!(matches!(outcome, Err(ConsensusError::TimedOut(_))), "{outcome:?}");
+    });
+}
+
+#[test]
+fn leadership_transfer_that_is_cancelled_while_cache_leases_expire_leaves_no_leader_without_a_lease() {
+    run(async {
+        let fixture = Fixture::leader(settings()).await;
+        fixture.group().grant_cache_lease(ms(200)).expect("the cache lease should be granted");
+        fixture.group().transfer(replica(2), ms(100)).await.expect_err("the transfer should time out");
+        assert!(fixture.group().lease().is_none() && fixture.recorded(&[Kind::Transfer]).is_empty());
+        fixture.cluster.leader([1]).await;
     });
 }
 

@@ -172,7 +172,7 @@ fn snapshot_counts_as_installed_only_when_the_receiver_confirms_it() {
     ] {
         run(async {
             let fixture = leader_sending_snapshot(8, kind, act.clone()).await;
-            fixture.on(&[3], APPENDS, Reaction::Refuse);
+            fixture.on(&[3], &[Kind::Heartbeat], respond(Response::Appended));
             pause(600).await;
             let known = fixture.status().followers.get(&replica(3)).copied().flatten().map(|known| known.index);
             assert_eq!((fixture.leadership().term, known), (term, matched), "{kind:?} {act:?}");
@@ -206,7 +206,7 @@ fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
             write_durably(&fixture, 11).await;
             assert_eq!(purged(&fixture).await, Some(17));
             if fault == "the receiver loses it" {
-                fixture.on(&[3], &[Kind::Entries], respond(Response::Conflict));
+                fixture.on(&[3], &[Kind::Entries], respond(Response::Conflict { hint: None }));
             }
             fixture.cluster.groups(1).set_short_of_space(fault == "no room");
             fixture.matched(3, 28).await;

@@ -138,7 +138,11 @@ fn quiescent_follower_wakes_on_an_append_but_not_on_a_delayed_or_stale_heartbeat
         run(async {
             let fixture = Fixture::quiescent_follower().await;
             pause(after_ms).await;
-            fixture.peer(vote).append(LAST, &new, committed).await.expect("the append should be answered");
+            fixture
+                .peer(vote)
+                .append(LAST.min(at(vote.term, 5)), &new, committed)
+                .await
+                .expect("the append should be answered");
             let case = format!("{after_ms} {vote:?} {new:?} {committed:?}");
             assert_eq!((fixture.activity() == Activity::Active, fixture.campaigns().await), (wakes, wakes), "{case}");
             pause(2_500).await;

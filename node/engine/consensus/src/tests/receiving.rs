@@ -3,6 +3,7 @@
 use super::{fixture::Peer, *};
 use crate::{
     Applied,
+    encoding::encode_membership,
     wire::{
         ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest,
         SnapshotResponse::{self, Continue, HigherVote, UpToDate},
@@ -14,7 +15,10 @@ use stator_environment::Service;
 const SNAPSHOT: LogPosition = at(2, 20);
 
 fn head(position: LogPosition) -> SnapshotHead {
-    SnapshotHead { position, membership: encode(&membership(&[&[1, 2, 3]], &[4]).at(at(2, 2))) }
+    SnapshotHead {
+        position,
+        membership: encode_membership(Some(at(2, 2)), &membership_of(&members(1..=3), &members([4]))),
+    }
 }
 
 /// Sends the messages of one snapshot transfer. The second field is the transfer's ID. As test data, each snapshot
@@ -53,7 +57,7 @@ impl Sender {
     async fn entries(&self, indexes: RangeInclusive<u64>) -> Option<SnapshotResponse> {
         let (previous, entries) = (at(2, indexes.start() - 1), entries(2, indexes));
         let body = SnapshotBody::Entries { transfer: self.1, previous, count: entries.len() as u32 };
-        self.send(body, |request| encode_append(request, &encoded(&entries))).await
+        self.send(body, |request| encode_append(request, &entries)).await
     }
 }
 
@@ -157,7 +161,7 @@ fn replica_requests_a_new_snapshot_after_an_interrupted_transfer() {
             }
             let peer = fixture.peer(if cause == "another leader" { leader(3, 3) } else { LEADER });
             assert_eq!(fixture.peer(leader(1, 3)).heartbeat(LAST).await, Some(Response::HigherVote(LEADER)));
-            assert_eq!(peer.heartbeat(LAST).await, Some(Response::Conflict), "{cause}");
+            assert_eq!(peer.heartbeat(LAST).await, Some(conflict(&[])), "{cause}");
             let from_the_start = RequestBody::Append { previous: None, committed: None, entries_count: 0 };
             assert_eq!(peer.ask(from_the_start).await, Some(Response::NeedsSnapshot));
             assert_eq!(peer.ask(RequestBody::Inquire { last: LAST }).await, Some(Response::NotLeading));

@@ -66,7 +66,7 @@ fn follower_does_not_acknowledge_a_repeated_append_before_the_first_is_durable()
             assert_eq!(peer.append(LAST, &entries(2, 6..=6), LAST).await, None);
             if is_reopened {
                 fixture.group().close().await;
-                fixture.cluster.open(1).await;
+                assert!(tokio::time::timeout(DEADLINE, fixture.cluster.opening(1)).await.is_err());
             }
             assert_eq!(peer.append(LAST, &entries(2, 6..=6), LAST).await, None);
             assert_eq!(peer.heartbeat(at(2, 6)).await, None);
@@ -144,11 +144,13 @@ fn leader_sends_a_snapshot_to_a_follower_that_asks_for_one_although_the_log_is_c
     run(async {
         let fixture = Fixture::leader(settings()).await;
         fixture.on(&[3], &[Kind::Entries], respond(Response::NeedsSnapshot));
+        fixture.lose_log(3);
         fixture.write(1).await;
-        assert!(matches!(fixture.first(Kind::Chunk).await.message, Message::Snapshot(_)));
         fixture.on(&[3], ALL, Reaction::Accept);
+        assert!(matches!(fixture.first(Kind::Chunk).await.message, Message::Snapshot(_)));
         fixture.matched(3, 2).await;
         assert_eq!(fixture.status().purged, None);
+        assert_eq!(fixture.cluster.log(1).first(replica(1)), Some(0), "the state is not durable yet");
     });
 }
 

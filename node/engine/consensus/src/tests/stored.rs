@@ -1,12 +1,7 @@
 //! Tests of the stored log and state, and of the offline log check.
 
 use super::{log::MemoryLog, state::ListState, *};
-use crate::{
-    Digest, StateMachine, apply, check_log,
-    encoding::PurgeMark,
-    log_store::LogStore,
-    raft::{CommittedEntries, Raft},
-};
+use crate::{Digest, StateMachine, check_log, encoding::PurgeMark, log_store::LogStore};
 use stator_environment::RaftLog;
 
 /// Returns a log with entries 0 to 6 of term 2, whose read limit is two entries at a time.
@@ -58,23 +53,6 @@ fn crash_while_starting_a_snapshot_install_leaves_the_log_intact_or_marked_incom
             assert!(log.summary().expect("a log").is_installing() || log.last().expect("a log") == Some(at(2, 6)));
         });
     }
-}
-
-#[test]
-fn queued_entries_are_not_applied_after_the_replica_has_closed() {
-    run(async {
-        let fixture = Fixture::follower(settings()).await;
-        let group = fixture.group();
-        fixture.peer(LEADER).append(LAST, &entries(2, 6..=6), LAST).await;
-        apply::start(
-            &group.0,
-            group.0.read(Raft::instance).expect("the replica should be running"),
-            CommittedEntries { term: 2, indexes: 6..7 },
-        );
-        group.close().await;
-        pause(10).await;
-        assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=5));
-    });
 }
 
 #[test]
@@ -149,11 +127,7 @@ fn check_log_reports_invalid_entries_and_votes() {
         // Each entry is large enough to need its own read, and the last entry has a lower term.
         let (log, large) = (MemoryLog::default(), Bytes::from(vec![0; 3 << 20]));
         for (index, term) in (0..).zip([2, 2, 1]) {
-            add(
-                &log,
-                index,
-                encode_entry(&Entry { position: at(term, index), payload: Payload::Normal(large.clone()) }),
-            );
+            add(&log, index, encode_entry(&entry(at(term, index), large.clone())));
         }
         assert_eq!(
             check(&log, None),

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
-    encoding::{Payload, encode_entry},
-    raft::MembershipRecord,
+    adapter::{Membership, Payload, Proposal},
+    encoding::{MembershipRecord, encode_membership},
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ const VOTE: VoteRecord = VoteRecord { term: 7, candidate: 3, elected: true };
 
 fn append(previous: Option<LogPosition>, entries: &[Entry]) -> Bytes {
     let body = RequestBody::Append { previous, committed: previous, entries_count: entries.len() as u32 };
-    encode_append(&Request { to: 5, vote: VOTE, body }, &entries.iter().map(encode_entry).collect::<Vec<_>>())
+    encode_append(&Request { to: 5, vote: VOTE, body }, entries)
 }
 
 fn decode_all(message: &Bytes) -> Result<(Request, Vec<Entry>), FormatError> {
@@ -24,9 +24,9 @@ fn decode_all(message: &Bytes) -> Result<(Request, Vec<Entry>), FormatError> {
     }
 }
 
-fn members() -> MembershipRecord {
+fn members() -> Membership {
     let nodes = BTreeMap::from([(1, 10), (2, 20), (3, 30)]);
-    MembershipRecord { position: None, voters: vec![BTreeSet::from([1, 2])], nodes }
+    Membership::new(vec![BTreeSet::from([1, 2])], nodes).expect("each voter should have a node")
 }
 
 fn any_entries() -> impl Strategy<Value = Vec<(u64, Option<Vec<u8>>)>> {
@@ -40,10 +40,10 @@ proptest! {
     fn append_round_trips_and_truncated_append_is_rejected(start in 0..1_000u64, entries in any_entries()) {
         let previous = start.checked_sub(1).map(|index| LogPosition { term: 1, index });
         let entries: Vec<Entry> = (start..).zip(entries).map(|(index, (term, payload))| Entry {
-            position: LogPosition { term, index },
+            log_id: LogPosition { term, index }.into(),
             payload: match payload {
                 Some(bytes) if bytes.len() == 7 => Payload::Membership(members()),
-                Some(bytes) => Payload::Normal(Bytes::from(bytes)),
+                Some(bytes) => Payload::Normal(Proposal(Some(bytes.into()))),
                 None => Payload::Blank,
             },
         }).collect();
@@ -94,5 +94,5 @@ fn snapshot_header_with_voter_without_node_is_invalid() {
     let head = |membership| SnapshotHead { position: LogPosition::default(), membership };
     assert!(!head_is_valid(&head(encode(&record))));
     assert!(!head_is_valid(&head(Bytes::from_static(b"?"))));
-    assert!(head_is_valid(&head(encode(&members()))));
+    assert!(head_is_valid(&head(encode_membership(None, &members()))));
 }

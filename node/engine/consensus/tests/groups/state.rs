@@ -16,12 +16,15 @@ pub struct Rows {
     is_installing: bool,
 }
 
+type Observer = Arc<dyn Fn(&[Committed]) + Send + Sync>;
+
 #[derive(Default)]
 struct Inner {
     now: Rows,
     durable: Rows,
     installs: u32,
     has_work: bool,
+    on_apply: Option<Observer>,
     failing: Option<(&'static str, DiskError)>,
 }
 
@@ -52,6 +55,11 @@ impl ListState {
         self.0.lock().installs
     }
 
+    /// Calls `observer` with each batch of entries before it is applied.
+    pub fn on_apply(&self, observer: impl Fn(&[Committed]) + Send + Sync + 'static) {
+        self.0.lock().on_apply = Some(Arc::new(observer));
+    }
+
     pub fn set_work(&self, has_work: bool) {
         self.0.lock().has_work = has_work;
     }
@@ -79,6 +87,8 @@ impl StateMachine for ListState {
 
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError> {
         self.attempt("apply")?;
+        let observer = self.0.lock().on_apply.clone();
+        observer.inspect(|observer| observer(&entries));
         let mut inner = self.0.lock();
         assert!(!inner.now.is_installing, "entries were applied during a snapshot installation");
         for entry in entries {

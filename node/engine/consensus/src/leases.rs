@@ -1,0 +1,90 @@
+//! Keeps a replica from helping to elect a leader while a lease that relies on it may be valid.
+//!
+//! openraft's followers refuse votes after contact with their leader. But its leaders vote at once after they restart
+//! or step down, and cache leases outlast both.
+
+use crate::{CLOCK_RATIO, node::Node};
+use parking_lot::Mutex;
+use stator_environment::Clock;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+/// All times are on the node's monotonic clock.
+pub(crate) struct Leases {
+    clock: Arc<dyn Clock>,
+    no_vote: Duration,
+    /// End of the no-vote period after a start or a snapshot message.
+    votes_from: Mutex<Duration>,
+    /// End of the no-vote period after an acknowledgement that this replica received as the leader.
+    leader_votes_from: Mutex<Duration>,
+    /// The last term in which a leadership transfer was attempted. The leader has no lease for the rest of that term,
+    /// because a vote request from the target may still be in flight, and voters grant it even while the lease is
+    /// valid.
+    transfer_term: AtomicU64,
+    /// When the last lease that this replica granted to a caching node expires, in milliseconds.
+    cache_lease_until_ms: AtomicU64,
+}
+
+impl Leases {
+    pub(crate) fn new(node: &Node) -> Leases {
+        Leases {
+            clock: node.environment.clock.clone(),
+            no_vote: node.settings.no_vote(),
+            votes_from: Mutex::default(),
+            leader_votes_from: Mutex::default(),
+            transfer_term: AtomicU64::new(0),
+            cache_lease_until_ms: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn start_no_vote_period(&self) {
+        *self.votes_from.lock() = self.clock.elapsed() + self.no_vote;
+    }
+
+    /// Returns how much longer this replica takes no part in elections, because it has lost track of earlier leases.
+    pub(crate) fn no_vote_left(&self) -> Duration {
+        self.votes_from.lock().saturating_sub(self.clock.elapsed())
+    }
+
+    pub(crate) fn may_vote(&self) -> bool {
+        self.no_vote_left().is_zero()
+    }
+
+    /// Records that a follower has acknowledged an append. Must be called before openraft extends the lease.
+    pub(crate) fn record_acknowledgement(&self, sent_at: Duration) {
+        let mut votes_from = self.leader_votes_from.lock();
+        *votes_from = (sent_at + self.no_vote).max(*votes_from);
+    }
+
+    /// Returns whether a vote may leave this replica. The leader of a transfer has given up its leases.
+    pub(crate) fn may_grant(&self, for_transfer: bool) -> bool {
+        self.may_vote() && (for_transfer || self.clock.elapsed() >= *self.leader_votes_from.lock())
+    }
+
+    pub(crate) fn record_transfer(&self, term: u64) {
+        self.transfer_term.fetch_max(term, Ordering::SeqCst);
+    }
+
+    /// Records a lease granted to a caching node for the duration `time`. Must be called before the leader lease is
+    /// checked.
+    pub(crate) fn record_cache_lease(&self, time: Duration) {
+        let until = self.clock.elapsed() + CLOCK_RATIO * time;
+        self.cache_lease_until_ms.fetch_max(until.as_millis() as u64 + 1, Ordering::SeqCst);
+    }
+
+    /// Returns the time until all leases that this replica granted to caching nodes have expired.
+    pub(crate) fn cache_lease_remaining(&self) -> Duration {
+        Duration::from_millis(self.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.clock.elapsed())
+    }
+
+    /// Returns whether this replica started a leadership transfer in `term`. If so, it has no lease in that term, even
+    /// if the transfer fails.
+    pub(crate) fn is_transferring(&self, term: u64) -> bool {
+        self.transfer_term.load(Ordering::SeqCst) == term
+    }
+}
