@@ -133,7 +133,7 @@ impl Connection {
 
 /// The outer errors of hyper and tonic say little more than "transport error".
 fn root_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |source| root_cause(source))
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 #[cfg(test)]

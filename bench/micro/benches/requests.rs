@@ -16,9 +16,6 @@ use stator_dynamodb_api::operation::{BatchWriteItem, GetItem, ManyItems, OneItem
 use stator_item::{Item, Number, Value};
 use stator_item::{json::write_row_item_json, row::item_encoding};
 use stator_signer::Signer;
-use stator_signer::Signer;
-use stator_signer::Signer;
-use stator_signer::Signer;
 use std::cell::RefCell;
 use std::hint::black_box;
 use std::sync::Arc;
