@@ -164,6 +164,8 @@ pub(super) fn stale_refusal(seed: u64) -> ScenarioResult {
         for number in 1..=2 {
             let leadership = ctx.wait_stable(PK).await;
             let pk = ctx.pk(number, true);
+            // A leader stops evaluating commands after its no-vote period. Make that outlast the election.
+            ctx.cluster.set_clock_rate(leadership.leader, 0.5);
             ctx.isolate(leadership.leader);
             let Some(next) = ctx.successor(PK, leadership, ELECTED_WITHIN).await else { continue };
             if ctx.put_next(next.leader, &pk, WRITE_TIMEOUT).await {

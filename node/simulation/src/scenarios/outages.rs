@@ -70,15 +70,18 @@ pub(super) fn new_leader(seed: u64) -> ScenarioResult {
             let pk = ctx.pk(number, true);
             let is_acknowledged = ctx.put_next(leadership.leader, &pk, WRITE_TIMEOUT).await;
             ctx.cluster.kill(leadership.leader);
-            if is_acknowledged
-                && let Some(next) = ctx.successor(PK, leadership, ELECTED_WITHIN).await
-                && let Some(answer) = ctx.put_if_exists(next.leader, &pk).await
-            {
-                let is_refused = is_condition_refused(&answer);
-                result.record(
-                    is_refused.then(|| format!("{pk} exists, but the new leader failed the condition: {answer:?}")),
-                );
+            ctx.cluster.network.delay_appends(Arc::new(|_| Some(Duration::from_millis(800))));
+            if is_acknowledged && let Some(next) = ctx.successor(PK, leadership, ELECTED_WITHIN).await {
+                // In half of the rounds, heartbeats confirm the leader while its first entry is still delayed.
+                tokio::time::sleep(Duration::from_millis(if number % 2 == 0 { 300 } else { 0 })).await;
+                if let Some(answer) = ctx.put_if_exists(next.leader, &pk).await {
+                    let is_refused = is_condition_refused(&answer);
+                    result.record(
+                        is_refused.then(|| format!("{pk} exists, but the new leader failed the condition: {answer:?}")),
+                    );
+                }
             }
+            ctx.cluster.network.heal_all();
             if !ctx.restart(leadership.leader, &mut result).await {
                 return result;
             }
