@@ -134,7 +134,8 @@ fn quorum_loss_is_reported_if_a_membership_change_stalls_on_an_unreachable_new_v
         let (plan, node) = (cluster.plan(CATALOG, &[1, 3]).await, cluster.node(1));
         let group = node.locator().group(CATALOG).unwrap();
         cluster.network.rule(move |call| {
-            (group.members().voters.len() == 3 && (call.from == 3 || call.to == 3)).then_some(Delivery::Lost)
+            let is_voter = group.members().voters.values().any(|node| node.0 == 3);
+            (is_voter && (call.from == 3 || call.to == 3)).then_some(Delivery::Lost)
         });
         tokio::time::timeout(5 * SECOND, cluster.execute_plan(CATALOG, &plan)).await.unwrap_err();
         assert_eq!(

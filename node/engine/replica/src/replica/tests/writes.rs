@@ -133,8 +133,10 @@ async fn deposed_leader_discards_its_uncommitted_writes() {
     let long_deadline =
         Request { deadline: deposed.node.clock.elapsed() + 50 * SECOND, ..deposed.node.request(put("a", 1)) };
     let lost = deposed.submit(long_deadline);
-    assert_eq!(timed(deposed.send(put("b", 1))).await, (Err(Refusal::DeadlinePassed), 5 * SECOND));
-    assert_eq!(timed(deposed.replica.ask(put("b", 1))).await, (Err(Refusal::DeadlinePassed), ASK_TIMEOUT));
+    let (sent, asked) = tokio::join!(timed(deposed.send(put("b", 1))), timed(deposed.replica.ask(put("b", 1))));
+    assert_eq!(sent, (Err(Refusal::DeadlinePassed), 5 * SECOND));
+    assert_eq!(asked, (Err(Refusal::DeadlinePassed), ASK_TIMEOUT));
+    assert_unavailable(deposed.send(put("b", 1)).await);
     let leader = if second.replica.leadership().leads { second } else { third };
     leader.send(put("c", 1)).await.unwrap();
     deposed.node.heal();
