@@ -168,19 +168,20 @@ impl Instance {
         submit(self.raft.trigger().heartbeat());
     }
 
-    /// Starts purging the entries up to `index`, which must be durable in the state machine. Gives up if the state
-    /// machine is busy for long.
+    /// Starts purging the entries up to `index`, which must be durable in the state machine. Purges less if the state
+    /// machine has a backlog.
     pub(crate) async fn purge(&self, index: u64) {
-        let Instance { raft, context, .. } = self;
-        let purge = async {
-            // openraft purges only the entries that its last snapshot covers.
-            raft.trigger().snapshot().await.ok()?;
-            let mut snapshot = raft.watch_snapshot_progress();
-            snapshot.wait_until(|last| last.is_some_and(|last| last.index >= index)).await.ok()?;
-            raft.trigger().purge_log(index).await.ok()?;
-            Some(context.purge_end.fetch_max(index + 1, Ordering::Relaxed))
-        };
-        context.node.environment.timeout(context.node.settings.message_timeout(), purge).await;
+        let (raft, node) = (&self.raft, &self.context.node);
+        // openraft purges only the entries that its last snapshot covers, and takes the next after the backlog.
+        submit(raft.trigger().snapshot());
+        let mut snapshot = raft.watch_snapshot_progress();
+        let covered = snapshot.wait_until(|last| last.is_some_and(|last| last.index >= index));
+        node.environment.timeout(node.settings.message_timeout(), covered).await;
+        if let Some(index) = snapshot.get().map(|last| last.index.min(index))
+            && submit(raft.trigger().purge_log(index)).is_some()
+        {
+            self.context.purge_end.fetch_max(index + 1, Ordering::Relaxed);
+        }
     }
 
     /// Makes openraft send a snapshot to each follower without entries. It sends one only in place of purged entries,

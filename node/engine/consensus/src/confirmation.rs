@@ -105,7 +105,7 @@ async fn poll_quiescent_followers(replica: &Replica) -> bool {
     let state = replica.read(|raft| {
         let (last, members) = (raft.applied()?, raft.members());
         let is_stable = raft.leads() && raft.is_applied_up_to(last) && !members.changing;
-        is_stable.then(|| (raft.vote, last, members.voters))
+        is_stable.then_some((raft.vote, last, members.voters))
     });
     let Some((vote, last, voters)) = state.flatten().filter(|_| replica.quiescence.is_quiescent()) else {
         return false;

@@ -2,9 +2,8 @@
 //!
 //! The leader quiesces the group when nothing has been proposed for a while and all members have applied all entries.
 //! It gives up its lease, stops ticking and asks the followers to quiesce. It wakes again unless all agree. The leader
-//! is the first to wake, when its node uses the group. A follower wakes on the next append: if it ticked earlier, its
-//! election timeout would already have expired and it would campaign. `Groups::node_is_dead` notifies followers when
-//! their leader's node is dead.
+//! is the first to wake, when its node uses the group. A follower wakes on the next append. `Groups::node_is_dead`
+//! notifies followers when their leader's node is dead.
 
 use crate::{
     LogPosition,

@@ -36,6 +36,12 @@ impl Group {
     /// Forces this replica to become the group's only member, without consulting the others. It then elects itself and
     /// commits its whole log.
     pub async fn restart_alone(&self) -> Result<(), ConsensusError> {
+        let restarted = self.0.node.complete("raft recovery", self.clone().replace_members()).await;
+        restarted.unwrap_or(Err(ConsensusError::Stopped))
+    }
+
+    /// Must not be cancelled, because the replica would stay closed.
+    async fn replace_members(self) -> Result<(), ConsensusError> {
         let (replica, log) = (&self.0, self.0.log());
         let _guard = replica.incoming.lock().await;
         replica.read(|_| ()).ok_or(ConsensusError::Stopped)?;

@@ -181,7 +181,7 @@ impl Replica {
             .vote
             .map_or(summary.last.is_none() && applied.position.is_none(), |vote| vote.term == 0 && vote.candidate == 0);
         let vote = summary.vote.unwrap_or_default();
-        // openraft takes all that it finds in the log for durable, but an earlier instance may have left writes pending.
+        // openraft takes the whole log for durable, but an earlier instance may have left writes pending.
         if self.node.unsynced.includes(self.id) {
             log.save_vote_durably(vote).await?;
         }
@@ -218,11 +218,7 @@ impl Replica {
     /// Publishes the current leadership. It is read under the channel's lock, so concurrent calls cannot publish an
     /// older value last.
     pub(crate) fn publish_leadership(&self) {
-        let now = self.read(|raft| raft.leadership()).unwrap_or_default();
-        if now.leads && now != *self.leadership.borrow() {
-            leader_search::on_elected(self);
-        }
-        let metrics = &self.node.metrics;
+        let (metrics, mut is_elected) = (&self.node.metrics, false);
         self.leadership.send_if_modified(|before| {
             let now = self.read(|raft| raft.leadership()).unwrap_or_default();
             if *before == now {
@@ -236,8 +232,11 @@ impl Replica {
                 (true, false) => _ = metrics.groups_led.dec(),
                 _ => {}
             }
-            *before = now;
+            (*before, is_elected) = (now, now.leads);
             true
         });
+        if is_elected {
+            leader_search::on_elected(self);
+        }
     }
 }

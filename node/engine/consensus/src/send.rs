@@ -21,8 +21,8 @@ pub(crate) enum AppendKind {
     Entries,
     /// Shares a message only with other heartbeats, because the response to entries waits for the receiver's disk.
     Heartbeat,
-    /// Is sent alone, because the follower may be slow to accept it.
-    Retry,
+    /// A probe or a retry. It is sent alone, because the follower may be slow to accept it.
+    CatchUp,
 }
 
 /// One group's part of a message.
@@ -73,7 +73,7 @@ struct Batch {
 impl Outgoing {
     pub(crate) fn add(&mut self, Part { to, kind, message, reply, .. }: Part, bytes_max: usize) {
         let batches = self.0.entry((kind, to)).or_default();
-        let count_max = if kind == AppendKind::Retry { 1 } else { batch::MESSAGES_MAX };
+        let count_max = if kind == AppendKind::CatchUp { 1 } else { batch::MESSAGES_MAX };
         let fits = |batch: &mut Batch| batch.messages.len() < count_max && batch.bytes + message.len() <= bytes_max;
         let mut batch = batches.pop_if(fits).unwrap_or_default();
         batch.bytes += message.len();
@@ -96,7 +96,7 @@ impl Outgoing {
                 node.metrics.append_batches.inc_by(u64::from(kind == AppendKind::Entries));
                 let timeout = match kind {
                     AppendKind::Heartbeat => Duration::from_millis(node.settings.heartbeat_ms),
-                    AppendKind::Entries | AppendKind::Retry => node.settings.append_timeout(batch.bytes),
+                    AppendKind::Entries | AppendKind::CatchUp => node.settings.append_timeout(batch.bytes),
                 };
                 node.spawn("raft appends", batch.deliver(node.clone(), to, timeout));
             }

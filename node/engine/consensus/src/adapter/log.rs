@@ -150,8 +150,10 @@ impl RaftLogStorage<Types> for Log {
         let (context, vote) = (&self.context, VoteRecord::from(*vote));
         let before = std::mem::replace(&mut *context.vote.lock(), vote);
         assert!(vote.term >= before.term, "the vote went back from {before:?} to {vote:?}");
-        // A leader's vote for itself is durable already. It never resumes its term, so its election need not be.
-        if vote.candidate == self.store.replica.0 && before == (VoteRecord { elected: false, ..vote }) {
+        // If only the result of the election is new, all that Raft relies on is durable already.
+        let is_durable = before == VoteRecord { elected: false, ..vote };
+        // A leader never resumes its term, so it does not store its election.
+        if is_durable && vote.candidate == self.store.replica.0 {
             return Ok(());
         }
         let saved = self.write(|| durably(|done| self.store.save_vote(vote, done)))?;
@@ -160,7 +162,9 @@ impl RaftLogStorage<Types> for Log {
             replica.publish_leadership();
             leader_search::on_vote_changed(&replica);
         }
-        saved.await.map_err(io::Error::other)?;
+        if !is_durable {
+            saved.await.map_err(io::Error::other)?;
+        }
         *context.voted_at.lock() = (!vote.elected).then(|| context.node.now());
         Ok(())
     }

@@ -72,16 +72,16 @@ impl Link {
         Request { to: self.to.0.0, vote: append.vote.into(), body }
     }
 
-    async fn append(&self, append: Append) -> RpcResult<AppendResult<Types>> {
+    async fn append(&self, append: Append, is_first: bool) -> RpcResult<AppendResult<Types>> {
         let (replica, previous, last) = (self.replica()?, append.prev_log_id, append.last_log_id());
         // openraft postpones a purge while a follower is being sent those entries, so a slow one could fill the disk.
         if !append.entries.is_empty() && previous.next_index() < self.context.purge_end.load(Ordering::Relaxed) {
             return Err(unreachable("the entries are being purged"));
         }
-        let kind = match self.failed {
+        let kind = match is_first {
             _ if self.is_for_heartbeats => AppendKind::Heartbeat,
-            Some(_) => AppendKind::Retry,
-            None => AppendKind::Entries,
+            true => AppendKind::CatchUp,
+            false => AppendKind::Entries,
         };
         match (send::append(&replica, self.to.1, kind, self.header(&append), append.entries).await, previous) {
             (Some(Response::Appended), _) => Ok(Ok(last)),
@@ -110,7 +110,7 @@ impl Link {
             self.context.node.notify_driver(Event::CommitNotice(self.to.1, self.header(&append)));
             append = requests.next().await?;
         }
-        let (vote, result) = (append.vote, self.append(append).await);
+        let (vote, result) = (append.vote, self.append(append, is_first).await);
         self.failed = (result.is_err() && !self.is_for_heartbeats).then_some(vote);
         Some(result)
     }
@@ -119,7 +119,7 @@ impl Link {
     async fn is_reachable(&self) -> bool {
         let (Some(vote), Ok(replica)) = (self.failed, self.replica()) else { return true };
         let empty = self.header(&Append { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None });
-        send::append(&replica, self.to.1, AppendKind::Retry, empty, Vec::new()).await.is_some()
+        send::append(&replica, self.to.1, AppendKind::CatchUp, empty, Vec::new()).await.is_some()
     }
 
     async fn request_vote(&self, vote: Vote, body: RequestBody) -> RpcResult<VoteResponse<Types>> {
@@ -146,7 +146,7 @@ impl RaftNetworkV2<Types> for Link {
     type SnapshotData = ();
 
     async fn append_entries(&mut self, append: Append, _: RPCOption) -> RpcResult<AppendResult<Types>> {
-        self.append(append).await
+        self.append(append, true).await
     }
 
     /// Keeps one append in flight. Entries that are proposed meanwhile share the next one.

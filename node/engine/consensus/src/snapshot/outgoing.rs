@@ -16,7 +16,7 @@ pub(crate) struct OutgoingSnapshots(Mutex<BTreeMap<ReplicaId, (Progress, Duratio
 pub(super) struct Progress {
     /// Position of the last entry that the receiver has, either in the snapshot or in its log.
     pub last: LogPosition,
-    /// Whether the receiver has all chunks of the snapshot.
+    /// Whether all chunks of the snapshot have been sent.
     pub is_installed: bool,
     /// Total size of the chunks that the receiver has acknowledged in this transfer, in bytes.
     pub bytes: u64,

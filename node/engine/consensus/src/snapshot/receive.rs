@@ -160,10 +160,10 @@ async fn start_install(
     }
     let log = replica.log();
     // The replica may have voted or purged entries since the offer's check.
-    let is_wanted = |stored: LogSummary| {
+    let is_needed = |stored: LogSummary| {
         stored.vote.unwrap_or_default().term <= vote.term && stored.applied_mark() < Some(head.position)
     };
-    if !replica.is_installing() && !replica.stop_if(Core::Installing, || log.summary().is_ok_and(is_wanted)) {
+    if !replica.is_installing() && !replica.stop_if(Core::Installing, || log.summary().is_ok_and(is_needed)) {
         return Err("the snapshot has become outdated".to_owned());
     }
     // Delay voting as after a restart, because the Raft instance may have acknowledged a leader's lease.

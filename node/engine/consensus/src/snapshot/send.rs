@@ -106,7 +106,9 @@ impl Sender<'_> {
             node.metrics.snapshot_sent_bytes.inc_by(chunk.len() as u64);
             let chunk_kind = std::mem::replace(&mut chunk_kind, ChunkKind::Middle);
             let request = self.request(SnapshotBody::Chunk { transfer: self.transfer, number, chunk_kind });
-            let answer = self.call(encode_chunk(&request, is_end, &chunk)).await.map_err(failed)?;
+            let answer = self.call(encode_chunk(&request, is_end, &chunk)).await;
+            // Only the response may have been lost, so let the next attempt check before it wipes the receiver again.
+            let answer = answer.inspect_err(|_| self.record_progress(last, is_end)).map_err(failed)?;
             self.bytes += chunk.len() as u64;
             match (decode(&answer).map_err(failed)?, is_end) {
                 (SnapshotResponse::HigherVote(higher), _) => return Err(SendError::HigherVote(higher)),
@@ -134,7 +136,7 @@ impl Sender<'_> {
             let (previous, entries_count) = (Some(last), entries.len() as u32);
             let body = RequestBody::Append { previous, committed: Some(goal), entries_count };
             let header = Request { to: self.to.0.0, vote: self.vote, body };
-            match send::append(self.replica, self.to.1, AppendKind::Retry, header, entries).await {
+            match send::append(self.replica, self.to.1, AppendKind::CatchUp, header, entries).await {
                 Some(Response::Appended) if next == last => return Ok(last == goal),
                 Some(Response::Appended) => last = next,
                 Some(Response::HigherVote(higher)) => return Err(SendError::HigherVote(higher)),

@@ -219,3 +219,29 @@ fn follower_refuses_an_append_from_itself_or_with_terms_out_of_order() {
         assert_eq!((fixture.status().last, fixture.leadership()), (Some(5), led_by(2, 2)));
     });
 }
+
+#[test]
+fn follower_acknowledges_the_leader_that_it_voted_for_without_waiting_for_its_disk_again() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        fixture.peer(candidate(3, 3)).ask(RequestBody::Vote { last: Some(LAST), for_transfer: true }).await;
+        fixture.cluster.log(1).break_syncs(Fault::Hangs);
+        assert_eq!(fixture.peer(leader(3, 3)).heartbeat(LAST).await, Some(Response::Appended));
+    });
+}
+
+#[test]
+fn replica_with_a_busy_state_machine_purges_as_far_as_its_last_snapshot() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        let instance = fixture.group().0.instance().expect("the replica should be running");
+        instance.raft.trigger().snapshot().await.expect("the call should be queued");
+        fixture.peer(LEADER).append(LAST, &entries(2, 6..=9), at(2, 9)).await;
+        fixture.cluster.state(1).flush();
+        let block = instance.raft.external_state_machine_request(|_| Box::pin(std::future::pending()));
+        block.await.expect("the call should be queued");
+        instance.purge(9).await;
+        pause(10).await;
+        assert_eq!(fixture.status().purged, Some(LAST));
+    });
+}

@@ -306,3 +306,12 @@ fn replica_forced_to_restart_as_the_only_member_commits_every_entry_in_its_log()
         assert_eq!(fixture.cluster.state(1).payloads(), payloads(1..=8));
     });
 }
+
+#[test]
+fn restart_as_the_only_member_finishes_although_its_caller_gives_up() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        assert!(futures::FutureExt::now_or_never(fixture.group().restart_alone()).is_none());
+        fixture.cluster.leader([1]).await;
+    });
+}

@@ -267,3 +267,14 @@ fn snapshot_transfer_restarts_if_log_entries_written_meanwhile_are_purged() {
         });
     }
 }
+
+#[test]
+fn snapshot_is_not_sent_again_if_only_the_response_to_its_last_chunk_fails() {
+    run(async {
+        let fixture = leader_sending_snapshot(8, Kind::Chunk, Reaction::AcceptAfter(100)).await;
+        wait_until("the last chunk with data", || chunk_numbers(&fixture).contains(&4)).await;
+        fixture.on(&[3], &[Kind::Chunk], Reaction::Refuse);
+        fixture.matched(3, 6).await;
+        assert_eq!(chunk_numbers(&fixture), [0, 1, 2, 3, 4, 5]);
+    });
+}
