@@ -25,9 +25,9 @@ PORTABLE = """
     LocalModes Mode NOFOLLOW NONBLOCK NOREPLACE NOSYS NXIO OFlags OPNOTSUPP OptionalActions OwnedFd Pid RDONLY REMOVEDIR
     RenameFlags Resource Rlimit SIGABRT SIGBUS SIGFPE SIGILL SIGINT SIGKILL SIGPIPE SIGSEGV SIGSYS SIGTERM SIGTRAP
     SIGXFSZ SYMLINK_NOFOLLOW SeekFrom Signal SpecialCodeIndex Stat Termios ThreadCPUTime WOULDBLOCK WRONLY access
-    clock_gettime empty fallocate fd flock fs fstat fsync geteuid getpgrp getppid getpriority_process getrlimit io
-    linkat mkdirat open openat process read renameat renameat_with seek setrlimit statat statvfs system tcgetattr
-    tcgetpgrp tcgetwinsize tcsetattr termios time umask uname unlinkat
+    clock_gettime empty fallocate fd flock fs fstat fsync geteuid getpgrp getpid getppid getpriority_process getrlimit
+    io kill_process linkat mkdirat open openat process read renameat renameat_with seek setrlimit statat statvfs system
+    tcgetattr tcgetpgrp tcgetwinsize tcsetattr termios time umask uname unlinkat
 """.split()
 
 
