@@ -11,7 +11,7 @@
 //! This module uses no clock and no sockets. Its running time is linear in the size of the request.
 //!
 //! No library verifies all that we accept. aws-sigv4 only signs, and keeps the canonical request private.
-//! scratchstack-aws-signature 0.11 must be told the region in advance, and lacks options for our presigned URLs.
+//! scratchstack-aws-signature 0.11 needs the region in advance, and lacks options for our presigned URLs.
 
 mod cached;
 mod canonical;

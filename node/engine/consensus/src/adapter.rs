@@ -103,7 +103,7 @@ impl Context {
 }
 
 impl Instance {
-    /// Starts openraft from the replica's log and state, with the stored `vote`. It holds no election until told to.
+    /// Starts openraft from the replica's log and state, with the stored `vote`. Elections are disabled at first.
     pub(crate) async fn start(replica: &Arc<Replica>, vote: VoteRecord) -> Result<Arc<Instance>, DiskError> {
         fn failed(error: impl ToString) -> DiskError {
             DiskError::Failed { action: "start a replica", reason: error.to_string() }
@@ -185,7 +185,7 @@ impl Instance {
     }
 
     /// Makes openraft send a snapshot to each follower without entries. It sends one only in place of purged entries,
-    /// so it is told to purge the first entry. That entry stays on the disk, because the state may not be durable yet.
+    /// so this purges the first entry in its view. It stays on the disk, because the state may not be durable yet.
     async fn force_snapshots(&self) {
         if self.read(|raft| raft.applied().is_some()) {
             self.context.keeps_first_entry.store(true, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! Quiescence of idle groups. A quiescent group does not tick, so it has no heartbeats or elections and costs nothing.
+//! Quiescence of idle groups. A quiescent group has no heartbeats or elections, so it costs only memory.
 //!
 //! The leader quiesces the group when nothing has been proposed for a while and all members have applied all entries.
 //! It gives up its lease, stops ticking and asks the followers to quiesce. It wakes again unless all agree. The leader

@@ -181,7 +181,7 @@ impl Replica {
             .vote
             .map_or(summary.last.is_none() && applied.position.is_none(), |vote| vote.term == 0 && vote.candidate == 0);
         let vote = summary.vote.unwrap_or_default();
-        // openraft takes the whole log for durable, but an earlier instance may have left writes pending.
+        // openraft assumes that the whole log is durable, but an earlier instance may have left writes pending.
         if self.node.unsynced.includes(self.id) {
             log.save_vote_durably(vote).await?;
         }
