@@ -222,7 +222,7 @@ impl Leader {
             self.evaluation = Some(Evaluation::new(leadership.term, &state, self.last_assigned.1));
             // Use the highest log entry number assigned so far, because an entry that the leader gave up on may still
             // be applied.
-            self.shared.watchers.start(leadership.term, self.last_assigned.1);
+            self.shared.watchers.start(leadership.term, self.last_assigned.1, now);
             self.began_retired = self.shared.retirement.is_retired();
             if !self.began_retired {
                 self.shared.metering.lead(state.tokens(), now);

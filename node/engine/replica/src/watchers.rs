@@ -134,7 +134,7 @@ struct Subscription {
     watcher: Arc<Watcher>,
     wait_policy: WaitPolicy,
     /// The sequence number of this partition's last invalidation. `None` if the cache lease must not be renewed,
-    /// because the cache has missed an invalidation or the table is being deleted.
+    /// because the cache may have missed an invalidation or the table is being deleted.
     last: Option<u64>,
     /// The end of the cache lease, on the monotonic clock.
     leased_until: Duration,
@@ -169,15 +169,16 @@ impl Watchers {
         }
     }
 
-    /// Records that the leader starts evaluating commands. Drops cache subscriptions that were made in another Raft
-    /// term, because their cache leases ended when that term's leader lease did.
-    pub fn start(&self, term: u64, last_entry: EntryNumber) {
+    /// Records that the leader starts evaluating commands. Ends the cache subscriptions of earlier Raft terms. Replies
+    /// still wait for their leases, because a sole voter is elected without a no-vote period.
+    pub fn start(&self, term: u64, last_entry: EntryNumber, now: Duration) {
         let mut state = self.state.lock();
         state.last_entry = last_entry;
         state.term = Some(term);
         if std::mem::replace(&mut state.watched_term, term) != term {
-            state.watched.clear();
-            self.is_watched.store(false, Ordering::Release);
+            state.watched.retain(|watched| watched.leased_until > now);
+            state.watched.iter_mut().for_each(|watched| watched.last = None);
+            self.is_watched.store(!state.watched.is_empty(), Ordering::Release);
         }
     }
 

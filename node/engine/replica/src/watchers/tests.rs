@@ -23,9 +23,13 @@ impl Fixture {
     /// Creates a partition that one cache watches.
     fn watched(wait_policy: WaitPolicy) -> Fixture {
         let fixture = Fixture { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
-        fixture.watchers.start(TERM, EntryNumber(3));
+        fixture.start(TERM, 3);
         assert_eq!(fixture.watchers.add(&fixture.watcher, wait_policy), Some(EntryNumber(3)));
         fixture
+    }
+
+    fn start(&self, term: u64, last_entry: u64) {
+        self.watchers.start(term, EntryNumber(last_entry), self.environment.clock.elapsed());
     }
 
     fn grant_lease(&self, time: Duration) -> bool {
@@ -100,9 +104,9 @@ async fn cache_that_subscribed_in_another_term_gets_no_lease() {
         None,
         "a watch cannot start between evaluations"
     );
-    fixture.watchers.start(TERM, EntryNumber(8));
+    fixture.start(TERM, 8);
     assert!(fixture.grant_lease(LONG), "a watch must survive a new evaluation in the same term");
-    fixture.watchers.start(TERM + 1, EntryNumber(9));
+    fixture.start(TERM + 1, 9);
     assert!(
         !fixture.grant_lease(LONG),
         "a watch must end with its term, because another leader may have written since"
@@ -210,7 +214,7 @@ async fn resubscribed_cache_starts_at_the_last_log_entry_and_gets_no_duplicate_i
         "the wait policy of the latest subscription must apply"
     );
     fixture.watchers.end();
-    fixture.watchers.start(TERM, EntryNumber(5));
+    fixture.start(TERM, 5);
     assert!(
         !fixture.can_reply(WaitPolicy::Writes),
         "replies must still wait, because the cache lease outlives the evaluation"
@@ -222,7 +226,15 @@ async fn restarted_leader_delays_replies_until_its_earlier_cache_leases_have_exp
     let fixture = Fixture { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
     fixture.watchers.inherit(&fixture.environment, 50 * MS);
     sleep(20 * MS).await;
-    fixture.watchers.start(TERM, EntryNumber(3));
+    fixture.start(TERM, 3);
+    assert_eq!((fixture.delay().await, fixture.delay().await), (30 * MS, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_is_elected_again_at_once_delays_replies_until_its_earlier_cache_leases_have_expired() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    assert!(fixture.grant_lease(30 * MS));
+    fixture.start(TERM + 1, 3);
     assert_eq!((fixture.delay().await, fixture.delay().await), (30 * MS, Duration::ZERO));
 }
 

@@ -11,7 +11,7 @@ use stator_cluster::ReplyKey;
 use stator_commands::items::{GetReply, PageReply, Position};
 use stator_item::{KeyPart, PartitionId};
 use stator_mutants::Mutant;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// Size in bytes of a cache entry without its key and value. Includes one invalidation subscription (`Watch`), because
 /// an entry may be the only owner of its subscription.
@@ -154,8 +154,15 @@ impl Cache {
         self.locks[slot(key)].lock()
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<Arc<CacheEntry>> {
+    fn get(&self, key: &[u8]) -> Option<Arc<CacheEntry>> {
         self.entries.get(key)
+    }
+
+    /// Returns the entry under `key` if its watch has a lease. `now` reads the monotonic clock.
+    pub fn get_leased(&self, key: &[u8], now: impl FnOnce() -> Duration) -> Option<Arc<CacheEntry>> {
+        let first = self.get(key).filter(|entry| entry.watch.is_leased(now()))?;
+        // A lease covers only what is read after its check: the update that renewed it may have evicted `first`.
+        self.get(key).filter(|entry| Arc::ptr_eq(&entry.watch, &first.watch))
     }
 
     pub fn put_item(&self, key: &[u8], watch: &Arc<Watch>, got: &GetReply) {
@@ -242,7 +249,6 @@ pub(crate) fn partition_key(partition: PartitionId) -> [u8; 8] {
 mod tests {
     use super::*;
     use stator_cluster::ReplyFormat;
-    use std::time::Duration;
 
     fn item(length: usize) -> GetReply {
         GetReply { item: Some((0..length).map(|at| at as u8).collect()), read_bytes: 1 }
@@ -283,6 +289,20 @@ mod tests {
     fn put(cache: &Cache) -> Arc<CacheEntry> {
         cache.put_item(b"key", &Arc::new(Watch::new(None, Duration::ZERO)), &item(100));
         cache.get(b"key").expect("the item should be cached")
+    }
+
+    #[test]
+    fn entry_is_not_served_under_a_lease_that_was_renewed_after_its_eviction() {
+        for is_evicted in [false, true] {
+            let cache = Cache::new(1 << 20);
+            let entry = put(&cache);
+            let update_during_the_read = || {
+                cache.remove(if is_evicted { b"key" } else { b"any" });
+                entry.watch.extend_lease(Duration::from_secs(1));
+                Duration::ZERO
+            };
+            assert_eq!(cache.get_leased(b"key", update_during_the_read).is_none(), is_evicted);
+        }
     }
 
     #[test]

@@ -234,8 +234,7 @@ impl Accelerator {
         }
         // Result pages under one cache key expire together, so a new page inherits the expiry time of the existing
         // ones.
-        let others =
-            self.cache.get(key).filter(|entry| entry.watch.wait_policy.is_none() && entry.watch.is_leased(now));
+        let others = self.cache.get_leased(key, || now).filter(|entry| entry.watch.wait_policy.is_none());
         others.map_or_else(|| Arc::new(Watch::expiring_at(now + pages)), |entry| entry.watch.clone())
     }
 

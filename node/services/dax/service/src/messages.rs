@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 /// A long poll for invalidations. The response is sent when there are invalidations, or after a timeout.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct WatchRequest {
-    /// Identifies the sender's series of polls (its session). The sender picks a new id whenever it restarts its
-    /// invalidation subscriptions.
-    pub session: u128,
-    /// Whether this may be the first poll with this session id, in which case the receiver creates the session.
-    pub is_first: bool,
+    /// Identifies the sender's series of polls, or is `None` to start one. The receiver picks the id, so that a delayed
+    /// poll cannot bring back a session that has expired.
+    pub session: Option<u128>,
+    /// Increases with each poll, from 1.
+    pub number: u64,
     /// The sequence number of the last invalidation that the sender has applied.
     pub confirmed: u64,
     /// Partitions whose invalidations the sender wants to start receiving.
@@ -30,6 +30,7 @@ pub struct WatchResponse(pub Option<WatchUpdate>);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct WatchUpdate {
+    pub session: u128,
     /// The result of each request to subscribe to a partition's invalidations. The requested `WaitPolicy` is echoed,
     /// because the caching node may want a different one by now.
     pub started: Vec<(PartitionId, WaitPolicy, WatchStart)>,

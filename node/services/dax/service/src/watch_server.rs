@@ -24,7 +24,11 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const NEW_WATCHES_MAX: usize = 4_096;
 
 /// One caching node's subscriptions to the invalidations of partitions led by this node.
+#[derive(Default)]
 struct Session {
+    id: u128,
+    /// The number of the latest poll, which holds this lock while it changes the subscriptions.
+    last_poll: tokio::sync::Mutex<u64>,
     watcher: Arc<Watcher>,
     partitions: Mutex<BTreeSet<PartitionId>>,
     /// The time of the last request, on the monotonic clock.
@@ -42,12 +46,12 @@ impl WatchServer {
         let mut sessions = self.sessions.lock();
         let expired = sessions.extract_if(.., |_, session| now > *session.last_request.lock() + SESSION_TIMEOUT);
         let expired: Vec<_> = expired.collect();
-        if request.is_first {
-            let new =
-                || Session { watcher: Arc::default(), partitions: Mutex::default(), last_request: Mutex::new(now) };
-            sessions.entry((from, request.session)).or_insert_with(|| Arc::new(new()));
-        }
-        let session = sessions.get(&(from, request.session)).cloned();
+        let id = request.session.unwrap_or_else(|| {
+            let id = self.node.environment().random.next_u128();
+            sessions.insert((from, id), Arc::new(Session { id, last_request: Mutex::new(now), ..Session::default() }));
+            id
+        });
+        let session = sessions.get(&(from, id)).cloned();
         drop(sessions);
         for (_, session) in expired {
             let partitions = std::mem::take(&mut *session.partitions.lock());
@@ -61,9 +65,10 @@ impl WatchServer {
         Some(session)
     }
 
-    async fn respond(&self, from: NodeId, request: WatchRequest) -> WatchResponse {
+    async fn respond(&self, from: NodeId, request: WatchRequest) -> Result<WatchResponse, &'static str> {
         let node = &self.node;
-        let Some(session) = self.session(from, &request) else { return WatchResponse(None) };
+        let Some(session) = self.session(from, &request) else { return Ok(WatchResponse(None)) };
+        let poll = session.begin_poll(request.number).ok_or("the poll is out of order")?;
         session.watcher.confirm(request.confirmed);
         for partition in request.end {
             session.partitions.lock().remove(&partition);
@@ -90,6 +95,7 @@ impl WatchServer {
                 },
             ));
         }
+        drop(poll);
         if started.is_empty() {
             node.environment().timeout(LONG_POLL_WAIT, session.watcher.wait_for_invalidations()).await;
         }
@@ -97,11 +103,19 @@ impl WatchServer {
         // invalidation is not in this response waits for the next poll, or for the lease to expire.
         let (leased, waiting) = session.grant_leases(node);
         let (invalidations, last) = session.watcher.invalidations();
-        WatchResponse(Some(WatchUpdate { started, invalidations, last, leased, waiting }))
+        Ok(WatchResponse(Some(WatchUpdate { session: session.id, started, invalidations, last, leased, waiting })))
     }
 }
 
 impl Session {
+    /// Returns `None` for a poll that is out of order. It could replace or end a subscription that has a lease, and
+    /// writes would then no longer wait for that cache.
+    fn begin_poll(&self, number: u64) -> Option<tokio::sync::MutexGuard<'_, u64>> {
+        let mut last = self.last_poll.try_lock().ok().filter(|last| **last < number)?;
+        *last = number;
+        Some(last)
+    }
+
     /// Grants the caching node a lease on each partition that it subscribes to. Returns the leased partitions, and
     /// those that are still subscribed but cannot be leased now.
     fn grant_leases(&self, node: &Node) -> (BTreeSet<PartitionId>, BTreeSet<PartitionId>) {
@@ -137,7 +151,21 @@ impl Handler for WatchHandler {
         let server = self.0.clone();
         Box::pin(async move {
             let request = stator_format::decode(&body).map_err(|error| error.to_string())?;
-            Ok(stator_format::encode(&server.respond(from, request).await, 64).into())
+            Ok(stator_format::encode(&server.respond(from, request).await?, 64).into())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn poll_is_refused_if_it_is_late_repeated_or_would_overtake_an_earlier_one() {
+        let session = Session::default();
+        let running = session.begin_poll(2);
+        assert!(running.is_some() && session.begin_poll(3).is_none());
+        drop(running);
+        assert_eq!([1, 2, 4].map(|number| session.begin_poll(number).is_some()), [false, false, true]);
     }
 }

@@ -191,25 +191,23 @@ fn make_room(
 struct WatchStream {
     watches: Arc<Watches>,
     leader: NodeId,
-    session: u128,
-    /// The sequence number of the last applied invalidation, or `None` before the first response.
-    last_applied: Option<u64>,
+    /// `None` before the first response.
+    session: Option<u128>,
+    /// The sequence number of the last applied invalidation.
+    last_applied: u64,
     failed_polls: u32,
 }
 
 impl WatchStream {
     fn new(watches: Arc<Watches>, leader: NodeId) -> WatchStream {
-        WatchStream { watches, leader, session: 0, last_applied: None, failed_polls: 0 }
+        WatchStream { watches, leader, session: None, last_applied: 0, failed_polls: 0 }
     }
 
     async fn run(mut self) {
         let (environment, network) = (self.watches.node.environment().clone(), self.watches.network.clone());
-        loop {
-            if self.last_applied.is_none() && self.failed_polls == 0 {
-                self.session = environment.random.next_u128();
-            }
+        for number in 1.. {
             let sent_at = environment.clock.elapsed();
-            let Some(request) = self.next_request(sent_at) else { return };
+            let Some(request) = self.next_request(number, sent_at) else { return };
             let request = stator_format::encode(&request, 64).into();
             let reply = network.call(self.leader, Service::Caches, request, POLL_TIMEOUT).await;
             // If the leader's process has exited, it has forgotten this node's subscriptions and the cache leases that
@@ -239,7 +237,7 @@ impl WatchStream {
 
     /// Builds the next poll for invalidations. Returns `None` if this node no longer subscribes to any partition on the
     /// polled node.
-    fn next_request(&self, now: Duration) -> Option<WatchRequest> {
+    fn next_request(&self, number: u64, now: Duration) -> Option<WatchRequest> {
         // Lock the set of polled nodes before reading the subscriptions. A task that adds a subscription checks that
         // set afterwards, so either this loop sees the new subscription or the task starts a new loop.
         let mut open_streams = self.watches.open_streams.lock();
@@ -271,8 +269,7 @@ impl WatchStream {
             open_streams.remove(&self.leader);
             return None;
         }
-        let is_first = self.last_applied.is_none();
-        Some(WatchRequest { session: self.session, is_first, confirmed: self.last_applied.unwrap_or(0), start, end })
+        Some(WatchRequest { session: self.session, number, confirmed: self.last_applied, start, end })
     }
 
     fn apply_update(&mut self, update: WatchUpdate, lease_end: Duration, now: Duration) {
@@ -291,7 +288,7 @@ impl WatchStream {
             }
         }
         // Skip the invalidations at the start of the list that an earlier response has already delivered.
-        let new = update.last.saturating_sub(self.last_applied.unwrap_or(0)) as usize;
+        let new = update.last.saturating_sub(self.last_applied) as usize;
         let known = update.invalidations.len().saturating_sub(new);
         for invalidation in update.invalidations.into_iter().skip(known) {
             let Some(watched) = watched.get(&invalidation.partition) else { continue };
@@ -300,7 +297,7 @@ impl WatchStream {
                 self.watches.evict(row_key, invalidation.partition)
             });
         }
-        self.last_applied = Some(update.last);
+        (self.session, self.last_applied) = (Some(update.session), update.last);
         for (partition, watched) in watched.iter_mut() {
             if watched.leader != self.leader || watched.state != WatchState::Active {
                 continue;
@@ -317,7 +314,7 @@ impl WatchStream {
     /// Ends all invalidation subscriptions on the polled node, because that node has forgotten them or does not
     /// respond.
     fn reset_session(&mut self, now: Duration) {
-        (self.last_applied, self.failed_polls) = (None, 0);
+        (self.session, self.last_applied, self.failed_polls) = (None, 0, 0);
         if stator_mutants::is(Mutant::KeepCacheAfterGap) {
             return;
         }

@@ -22,11 +22,11 @@ const PAGE_BYTES_MAX: usize = 256 << 10;
 impl Accelerator {
     /// Returns the entry under `key`, if there is one and it may be served now at this consistency level.
     pub(super) fn valid_entry(&self, key: &[u8], level: ConsistencyLevel) -> Option<Arc<CacheEntry>> {
-        let entry = self.cache.get(key)?;
+        let entry = self.cache.get_leased(key, || self.node.environment().clock.elapsed())?;
         // An entry cached at another consistency level may be staler than the current level allows.
         let is_same_level =
             entry.watch.wait_policy == wait_policy(level) || stator_mutants::is(Mutant::IgnoreCacheConsistencyLevel);
-        (is_same_level && entry.watch.is_leased(self.node.environment().clock.elapsed())).then_some(entry)
+        is_same_level.then_some(entry)
     }
 
     /// Returns the encoded reply for a cached item or page. The first hit encodes and keeps it, so that data that is
