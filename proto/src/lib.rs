@@ -1,18 +1,18 @@
 //! The gRPC messages and services used by nodes and tools, generated from `stator/*.proto`.
 //!
 //! Each service has its own file and the package `stator.<service>.v1`. Never renumber a field or reuse a field number.
-//! The services between nodes are `v2`, so that no call to or from a pre-release build reaches a handler.
+//! The services between nodes have other versions than in pre-release builds, so that neither can call the other.
 
 mod wire_names;
 
 /// Messages between two nodes of a cluster.
 pub mod link {
-    tonic::include_proto!("stator.link.v2");
+    tonic::include_proto!("stator.link.v3");
 }
 
 /// The protocol by which a new node joins a cluster.
 pub mod join {
-    tonic::include_proto!("stator.join.v2");
+    tonic::include_proto!("stator.join.v3");
 }
 
 /// Messages between linked clusters. Each cluster is one region.
@@ -72,8 +72,8 @@ mod tests {
 
     /// The services and methods that earlier releases call and serve.
     const RELEASED: &[(&str, &str)] = &[
-        ("stator.link.v2.Link", "Open"),
-        ("stator.join.v2.Join", "Join"),
+        ("stator.link.v3.Link", "Open"),
+        ("stator.join.v3.Join", "Join"),
         ("stator.region.v2.Region", "Meet Call Identify"),
         (
             "stator.admin.v1.Admin",

@@ -17,7 +17,13 @@ use tonic::{
 
 /// The services that pre-release builds call. Their records have the same version numbers as ours but other encodings,
 /// so they must never be decoded.
-const PRE_RELEASE_SERVICES: [&str; 3] = ["stator.link.v1.Link", "stator.join.v1.Join", "stator.region.v1.Region"];
+const PRE_RELEASE_SERVICES: [&str; 5] = [
+    "stator.link.v1.Link",
+    "stator.link.v2.Link",
+    "stator.join.v1.Join",
+    "stator.join.v2.Join",
+    "stator.region.v1.Region",
+];
 
 #[derive(Clone)]
 pub(crate) struct Services {
