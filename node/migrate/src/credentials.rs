@@ -3,11 +3,12 @@
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Standardized credential providers".
 //!
-//! `aws-config` parses the profiles and fetches every temporary key. This module chooses its providers and follows
+//! `aws-config` parses the profiles and fetches keys from AWS. This module chooses its providers and follows
 //! `source_profile`, because the crate's default chain prefers the variables to a named profile, and ignores
 //! `duration_seconds` and `mfa_serial`.
 
 mod connector;
+mod process;
 pub mod profiles;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,6 @@ mod tests;
 use crate::{Error, https::printable, wall_ms};
 use aws_config::{
     BehaviorVersion, ConfigLoader, Region,
-    credential_process::CredentialProcessProvider,
     identity::IdentityCache,
     profile::{Profile, ProfileSet},
     retry::RetryConfig,
@@ -24,7 +24,8 @@ use aws_config::{
 use aws_credential_types::provider::{
     ProvideCredentials, SharedCredentialsProvider as Provider, error::CredentialsError,
 };
-use profiles::ProfileFiles;
+use process::CredentialProcess;
+use profiles::{ProfileFiles, encode_name};
 use stator_http_client::HttpClient;
 use std::{
     collections::HashMap,
@@ -148,7 +149,7 @@ impl AwsConfig {
             return Ok(self.profiles.get_profile("default"));
         };
         let missing = format!("the AWS profile {name} does not exist: `aws configure list-profiles` shows all");
-        self.profiles.get_profile(name).map(Some).ok_or(Error::Precondition(missing))
+        self.profiles.get_profile(&encode_name(name)).map(Some).ok_or(Error::Precondition(missing))
     }
 
     /// Returns the setting `key` of a profile. Without a name, it is the profile in `AWS_PROFILE` or the default one.
@@ -215,7 +216,7 @@ impl AwsConfig {
                 "the AWS profile {name} needs sso_account_id and sso_role_name: run `aws configure sso`"
             )));
         }
-        if uses_sso || get("web_identity_token_file").is_some() {
+        if uses_sso || get("role_arn").and(get("web_identity_token_file")).is_some() {
             return default_chain(self.loader(region, Some(name), None)).await.map(Some);
         }
         let Some(arn) = get("role_arn") else {
@@ -295,7 +296,7 @@ fn key_or_process(profile: &Profile) -> Option<Provider> {
     let get = |key| setting(profile, key).map(str::to_owned);
     match get("aws_access_key_id").zip(get("aws_secret_access_key")) {
         Some((id, secret)) => Some(AccessKey { id, secret, session_token: get("aws_session_token") }.into_provider()),
-        None => get("credential_process").map(|command| Provider::new(CredentialProcessProvider::new(command))),
+        None => get("credential_process").map(|command| Provider::new(CredentialProcess(command))),
     }
 }
 

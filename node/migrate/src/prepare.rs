@@ -60,7 +60,7 @@ impl Export {
 }
 
 /// Parses an RFC 3339 timestamp into milliseconds since the Unix epoch.
-fn parse_time_ms(text: &str) -> Option<u64> {
+pub fn parse_time_ms(text: &str) -> Option<u64> {
     u64::try_from(OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000).ok()
 }
 

@@ -14,7 +14,7 @@ pub struct ProfileFiles {
 
 impl ProfileFiles {
     pub fn new(config: &str, credentials: &str) -> ProfileFiles {
-        ProfileFiles { config: unindent(config), credentials: unindent(credentials) }
+        ProfileFiles { config: normalize(config, "[profile "), credentials: normalize(credentials, "[") }
     }
 
     /// Merges the profiles of both files. It never waits.
@@ -40,20 +40,34 @@ impl ProfileFiles {
     }
 }
 
-/// Removes the indentation of settings and comments, which the AWS CLI accepts and `aws-config` refuses. Lines that are
-/// indented below a setting, such as `s3 =`, belong to that setting and stay.
-fn unindent(text: &str) -> String {
+/// Percent-encodes the characters of a profile's name for which `aws-config` would ignore the profile.
+pub fn encode_name(name: &str) -> String {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-/.@:+".contains(&byte);
+    name.bytes().map(|byte| if is_allowed(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
+}
+
+/// Rewrites what the AWS CLI accepts and `aws-config` does not: indentation, a colon in place of `=`, and any character
+/// in a profile's name, which follows `prefix`. Lines that are indented below a setting, such as `s3 =`, belong to that
+/// setting and stay.
+fn normalize(text: &str, prefix: &str) -> String {
     let mut setting_indent = None;
-    let lines = text.lines().map(|line| {
+    let lines = text.trim_start_matches('\u{feff}').lines().map(|line| {
         let content = line.trim_start();
         let indent = line.len() - content.len();
-        if !content.is_empty() && !content.starts_with(['#', ';']) {
-            if setting_indent.is_some_and(|outer| indent > outer) {
-                return line;
-            }
-            setting_indent = (!content.starts_with('[')).then_some(indent);
+        if content.is_empty() || content.starts_with(['#', ';']) {
+            return String::new();
         }
-        content
+        if setting_indent.is_some_and(|outer| indent > outer) {
+            return line.to_owned();
+        }
+        setting_indent = (!content.starts_with('[')).then_some(indent);
+        if let Some((name, _)) = content.strip_prefix(prefix).and_then(|rest| rest.split_once(']')) {
+            format!("{prefix}{}]", encode_name(name.trim().trim_matches(['"', '\''])))
+        } else if setting_indent.is_some() {
+            content.replacen([':', '='], "=", 1)
+        } else {
+            content.to_owned()
+        }
     });
     lines.collect::<Vec<_>>().join("\n")
 }

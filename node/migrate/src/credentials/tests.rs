@@ -63,9 +63,14 @@ source_profile = missing
   role_arn = r
   source_profile = default
   Endpoint_URL = http://127.0.0.1:8000
+[profile "my büro"]
+aws_access_key_id: a:b
+web_identity_token_file = unused-without-a-role
 [profile empty]
 "#;
-const CREDENTIALS: &str = "
+const CREDENTIALS: &str = "\u{feff}
+[my büro]
+aws_secret_access_key = s
 [default]
   AWS_ACCESS_KEY_ID=default
   aws_secret_access_key = a=b
@@ -99,6 +104,11 @@ async fn credentials_come_from_named_profile_then_variables_then_default_profile
     assert_eq!(key_id(&keys[2..], None).await, "printed");
     assert_eq!(key_id(&[], None).await, "default");
     assert_eq!(config(&[]).await.profile_setting(None, "region").unwrap().as_deref(), Some("eu-west-1"));
+}
+
+#[tokio::test]
+async fn profile_with_a_quoted_name_and_a_colon_is_read_as_by_the_aws_cli() {
+    assert_eq!(key_id(&[], Some("my büro")).await, "a:b");
 }
 
 #[tokio::test]
@@ -229,10 +239,26 @@ async fn sts_is_called_in_the_given_region_and_never_at_the_general_endpoint() {
 }
 
 #[tokio::test]
+async fn sso_token_is_never_sent_to_the_general_endpoint() {
+    let home = tempfile::tempdir().unwrap();
+    let (cache, endpoint) = (home.path().join(".aws/sso/cache"), "http://127.0.0.1:8000");
+    fs::create_dir_all(&cache).unwrap();
+    // The file's name is the SHA-1 of `sso_start_url`.
+    let token = r#"{"accessToken":"t","expiresAt":"2100-01-01T00:00:00Z"}"#;
+    fs::write(cache.join("51e69892ab49df85c6230ccc57f8e1d1606caccc.json"), token).unwrap();
+    let profile = "[default]\nsso_start_url=u\nsso_region=eu-west-1\nsso_account_id=1\nsso_role_name=r";
+    fs::write(home.path().join(".aws/config"), format!("{profile}\nendpoint_url={endpoint}")).unwrap();
+    let mut config = config(&[("HOME", home.path().to_str().unwrap()), ("AWS_ENDPOINT_URL", endpoint)]).await;
+    config.http = HttpClient::new(HttpOptions { addresses: Some(Vec::new()), ..HttpOptions::default() }).unwrap();
+    let error = config.credentials(None, "eu-west-1").await.unwrap().access_key().await.err().unwrap();
+    assert!(error.contains("no response from portal.sso.eu-west-1.amazonaws.com:"), "{error}");
+}
+
+#[tokio::test]
 async fn process_output_needs_version_1_and_a_valid_expiration_and_is_never_quoted() {
     let renewal_ms = async |rest: &str| {
         let command = format!(r#"echo '{{"AccessKeyId":"a","SecretAccessKey":"hidden",{rest}}}'"#);
-        let credentials = Credentials::new(Provider::new(CredentialProcessProvider::new(command)));
+        let credentials = Credentials::new(Provider::new(CredentialProcess(command)));
         assert!(!credentials.access_key().await.is_err_and(|error| error.contains("hidden")));
         credentials.cached.into_inner().map(|(_, renewal_ms)| renewal_ms)
     };
@@ -240,4 +266,5 @@ async fn process_output_needs_version_1_and_a_valid_expiration_and_is_never_quot
     assert_eq!(renewal_ms(r#""Version":1,"Expiration":"2100-01-01T00:00:00+00:00""#).await, expected);
     assert_eq!(renewal_ms(r#""Version":1,"Expiration":"soon""#).await, None);
     assert_eq!(renewal_ms(r#""Version":2"#).await, None);
+    assert_eq!(renewal_ms(&format!(r#""Version":1{}"#, " ".repeat(70_000))).await, None, "the output is too long");
 }
