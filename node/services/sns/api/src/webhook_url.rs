@@ -44,7 +44,13 @@ impl<'a> WebhookUrl<'a> {
         let (host, port) = split_port(authority).ok_or("the URL has an invalid host or port")?;
         let port = port.unwrap_or(if is_tls { 443 } else { 80 });
         let url = WebhookUrl { is_tls, authority, host, port, credentials, rest };
-        url.request_target().parse::<PathAndQuery>().map(|_| url).map_err(|_| "the URL has an invalid path or query")
+        let target: PathAndQuery = url.request_target().parse().map_err(|_| "the URL has an invalid path or query")?;
+        // The HTTP client resolves such segments, and so would call another path than the one that was subscribed.
+        let is_dots = |segment| matches!(&*percent_decode_str(segment).decode_utf8_lossy(), "." | "..");
+        if target.path().split('/').any(is_dots) {
+            return Err("the URL's path may not have the segment . or ..");
+        }
+        Ok(url)
     }
 
     /// Returns the host if it is an address instead of a name.
@@ -112,6 +118,13 @@ mod tests {
         assert_eq!(url.origin(), "https://[::1]:8443");
         assert_eq!(without_password(text), "https://ada:****@[::1]:8443?key=1#part");
         assert_eq!(WebhookUrl::parse("http://a.example/b@c").map(|url| (url.host, url.port)), Ok(("a.example", 80)));
+    }
+
+    #[test]
+    fn url_with_a_dot_segment_in_its_path_is_rejected() {
+        for (path, is_valid) in [("a/../b", false), ("%2e%2E", false), ("./a", false), (".a/...?b=/../", true)] {
+            assert_eq!(WebhookUrl::parse(&format!("http://a/{path}")).is_ok(), is_valid, "{path}");
+        }
     }
 
     #[test]
