@@ -39,6 +39,9 @@ pub(super) fn sanitize(mut rest: &str) -> Result<String, ParseError> {
             // A clob has quotes. ion-rs refuses white space inside a blob's padding.
             [b'{', b'{', .., b'}', b'}'] if !token.contains(['"', '\'']) => {
                 rewritten = token.split_ascii_whitespace().collect::<String>();
+                if !rewritten.len().is_multiple_of(4) {
+                    return Err(malformed("a blob's Base64 must be padded to a multiple of four characters"));
+                }
                 token = &rewritten;
             }
             [b'-' | b'0'..=b'9', ..] => check_decimal(token)?,
@@ -117,7 +120,7 @@ mod tests {
 
     #[test]
     fn sanitize_refuses_the_parts_of_ion_that_dynamodb_does_not_use() {
-        let types = ["(a)", r#"{{"clob"}}"#, "{{'''clob'''}}", "2020T", "0x1d", "+inf"];
+        let types = ["(a)", "{{AA}}", r#"{{"clob"}}"#, "{{'''clob'''}}", "2020T", "0x1d", "+inf"];
         for value in types.into_iter().chain(["{$4:1.}", "a::b::[]", "a::[b::[]]", r#""\Ux""#, "'''open", "/* open"]) {
             assert!(matches!(attribute(value), Err(ParseError::Malformed(_))), "{value}");
         }
