@@ -15,6 +15,8 @@ from .run import BenchError, alternate
 from .scripts import accelerated_hits as hits
 
 ROUNDS = 5
+# Both get the same load, because a busy server needs less CPU time for each request. Both libraries can sustain it.
+HITS_PER_SECOND = 1_500
 MISSES = 'stator_accelerator_misses_total{kind="item"}'
 
 
@@ -41,7 +43,7 @@ def cache(run):
             threads.run(read, run.seconds(2))
         for number in range(ROUNDS):
             for server, read in alternate(turns, number):
-                run.record(threads.measure(server, "hit", read, run.seconds(2)))
+                run.record(threads.measure(server, "hit", read, run.seconds(6), HITS_PER_SECOND))
         for stator, before in zip(builds, misses):
             operations = sum(sample["operations"] for sample in run.samples if sample["database"] == stator.name)
             if (missed := stator.cluster.metric(MISSES) - before) > operations / 100:

@@ -29,8 +29,8 @@ def peak_resident_mib(pid):
 
 
 def cpu_seconds(pid):
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
+    """Reads the clock that clock_getcpuclockid(3) returns on Linux, because /proc counts only in ticks of 10 ms."""
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def wait_idle(cluster):

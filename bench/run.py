@@ -62,7 +62,7 @@ class Run:
         self.samples, self.versions, self.is_baseline_uneven = [], {}, False
 
     def seconds(self, full):
-        # CPU time is counted in ticks of 10 ms, which is too coarse for shorter turns.
+        # `stator bench` counts CPU time in ticks of 10 ms, which is too coarse for shorter turns.
         return max(full * self.scale, 0.3)
 
     def items(self, full):
