@@ -21,12 +21,16 @@ pub(crate) async fn run(node: Arc<Node>) {
         environment.sleep(INTERVAL).await;
         let (now, earlier) = (environment.clock.elapsed(), std::mem::take(&mut prepared_since));
         for replica in node.replicas() {
-            let (partition, leads) = (replica.description().id, replica.leadership().leads);
             let Some((phase, is_estimated)) =
                 replica.applied(|state| (phase(state).clone(), has_estimated_counts(state)))
             else {
                 continue;
             };
+            // Most replicas need nothing, and each further read of an idle one misses the CPU's cache.
+            if !is_estimated && !matches!(phase, Phase::Prepared(_)) {
+                continue;
+            }
+            let (partition, leads) = (replica.description().id, replica.leadership().leads);
             if let Phase::Prepared(plan) = phase {
                 let since = earlier.get(&(partition, plan.id())).copied().unwrap_or(now);
                 prepared_since.insert((partition, plan.id()), since);
@@ -44,7 +48,7 @@ pub(crate) async fn run(node: Arc<Node>) {
                         }
                     });
                 }
-            } else if leads && is_estimated {
+            } else if leads {
                 recounts.spawn(&*environment.tasks, "recount", partition, async move {
                     if let Err(refusal) = replica.recount().await {
                         tracing::debug!(%partition, %refusal, "could not count a partition's items; will retry");
