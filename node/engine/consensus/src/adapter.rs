@@ -1,6 +1,7 @@
 //! Runs one replica on openraft, by implementing its traits for the log, the state machine, the network and the
 //! runtime. See `docs/design/raft.md`.
 
+mod channels;
 mod log;
 mod network;
 mod runtime;

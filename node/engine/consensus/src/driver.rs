@@ -19,7 +19,7 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, task::yield_now};
 
 /// A task that has yielded waits for its own thread, even if another one is idle and this one runs a long task.
 const YIELD_TIMEOUT: Duration = Duration::from_millis(1);
@@ -54,8 +54,13 @@ pub(crate) async fn run_rounds(
         };
         let Some(node) = node.upgrade().filter(|_| count != Some(0)) else { return };
         if !events.is_empty() {
-            // Let the other runnable tasks add their entries first, so that those join this round.
-            environment.timeout(YIELD_TIMEOUT, tokio::task::yield_now()).await;
+            // Let the other runnable tasks add their entries first, so that those join this round. An entry passes two
+            // of openraft's tasks, and with only one yield a put needs up to 30 % more messages and syncs.
+            let yield_twice = async {
+                yield_now().await;
+                yield_now().await;
+            };
+            environment.timeout(YIELD_TIMEOUT, yield_twice).await;
             events.extend((0..queue.len()).map_while(|_| queue.try_recv().ok()));
         }
         run_round(&node, &mut events, &mut notices);

@@ -31,7 +31,7 @@ impl Handler for RaftHandler {
         };
         Box::pin(async move {
             let Some(messages) = batch::split(body.clone()) else { return answer(&node, body, false).await };
-            let answers = messages.into_iter().map(async |message| answer(&node, message, true).await);
+            let answers = messages.into_iter().map(|message| answer(&node, message, true));
             let answers: Vec<Bytes> = join_all(answers).await.into_iter().map(Result::unwrap_or_default).collect();
             Ok(batch::join(&answers))
         })

@@ -79,8 +79,9 @@ impl Environment {
     }
 
     /// Runs `future` for at most `duration`, as measured by this node's clock. Returns `None` on timeout.
-    pub async fn timeout<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
-        tokio::time::timeout(self.clock.real_duration(duration), future).await.ok()
+    pub fn timeout<F: Future>(&self, duration: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
+        // An async function would need twice the memory of the future.
+        futures::FutureExt::map(tokio::time::timeout(self.clock.real_duration(duration), future), Result::ok)
     }
 
     /// Runs `work`, which may block on the disk, outside the async runtime's threads. Returns `None` if it panicked or

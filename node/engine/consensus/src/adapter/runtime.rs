@@ -5,7 +5,10 @@
 
 #![allow(clippy::disallowed_methods, reason = "this module adapts the node's environment to openraft")]
 
-use super::Context;
+use super::{
+    Context,
+    channels::{MpscChannel, WatchChannel},
+};
 use futures::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::{SeedableRng, rngs::Xoshiro256PlusPlus};
@@ -98,8 +101,8 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = time::error::Elapsed;
     type Timeout<R, F: Future<Output = R> + OptionalSend> = time::Timeout<F>;
     type ThreadLocalRng = Xoshiro256PlusPlus;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Mpsc = MpscChannel;
+    type Watch = WatchChannel;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 

@@ -84,6 +84,25 @@ suite! {
     append_to_log snapshot_meta snapshot_meta_optional apply_single apply_multiple
 }
 
+#[tokio::test(start_paused = true)]
+async fn channels_pass_the_test_suite_for_runtimes() {
+    let (_guard, log, _) = Builder.build().await.expect("the storage should open");
+    macro_rules! cases {
+        ($($case:ident)*) => { async { $(openraft::rt::testing::Suite::<runtime::Runtime>::$case().await;)* } };
+    }
+    let cases = cases! {
+        test_mpsc_recv_empty test_mpsc_recv_channel_closed test_mpsc_weak_sender_wont_prevent_channel_close
+        test_mpsc_weak_sender_upgrade test_mpsc_send test_mpsc_send_to_closed_channel test_mpsc_buffer_size_range
+        test_mpsc_backpressure test_watch_init_value test_watch_overwrite_init_value test_watch_send_error_no_receiver
+        test_watch_send_if_modified test_watch_wait_until_ge test_watch_wait_until test_watch_changed_marks_as_seen
+        test_watch_borrow_and_update_marks_seen test_watch_changed_returns_immediately_when_unseen
+        test_watch_changed_reports_final_value_before_close test_watch_multiple_borrow_then_changed
+        test_watch_wait_loop_pattern test_watch_multiple_receivers test_watch_subscribe test_watch_send_if_different
+        test_watch_send_if_greater
+    };
+    runtime::scope(log.context, cases).await;
+}
+
 #[tokio::test]
 async fn backlog_is_read_without_its_proposals() {
     let ((replica, _directory), mut log, _) = Builder.build().await.expect("the storage should open");
