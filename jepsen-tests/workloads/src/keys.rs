@@ -2,10 +2,16 @@
 //! operations.
 
 use crate::{
-    client::{Failure, Operation},
+    client::{Failure, Operation, Outcome},
     workload::Session,
 };
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+/// Each write with an unknown outcome can double the search for a linearization, and an outage produces dozens.
+const UNKNOWN_WRITES_MAX: u64 = 8;
 
 pub(crate) struct Keys {
     at_once: u64,
@@ -17,8 +23,9 @@ pub(crate) struct Keys {
 struct State {
     /// Number of times each key was chosen. The keys are divided into `at_once` slots by `key % at_once`, and each slot
     /// has one active key at a time.
-    uses: std::collections::BTreeMap<u64, u64>,
-    generation: std::collections::BTreeMap<u64, u64>,
+    uses: BTreeMap<u64, u64>,
+    generation: BTreeMap<u64, u64>,
+    unknown_writes: BTreeMap<u64, u64>,
     values: i64,
 }
 
@@ -47,6 +54,20 @@ impl Keys {
         (key, state.values)
     }
 
+    /// Executes `operation` on `key`, or `read` in place of a write if too many writes of the key have an unknown
+    /// outcome. For workloads that search for a linearization.
+    pub async fn call_or_read(&self, session: &Session, key: u64, operation: Operation, read: Operation) -> Outcome {
+        let is_write = matches!(operation, Operation::Put { .. } | Operation::Update { .. } | Operation::Delete { .. });
+        if is_write && self.state().unknown_writes.get(&key) >= Some(&UNKNOWN_WRITES_MAX) {
+            return session.call(read).await;
+        }
+        let outcome = session.call(operation).await;
+        if is_write && matches!(outcome, Err(Failure::Unknown(_))) {
+            *self.state().unknown_writes.entry(key).or_default() += 1;
+        }
+        outcome
+    }
+
     /// Returns every key that has been chosen so far.
     pub fn used(&self) -> Vec<u64> {
         self.state().uses.keys().copied().collect()
@@ -58,5 +79,60 @@ impl Keys {
             session.call(read).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        client::{BoxFuture, Client},
+        workload::ClientContext,
+    };
+    use std::{
+        sync::Arc,
+        task::{Context, Waker},
+        time::Duration,
+    };
+
+    /// A database that never responds, and random numbers that always choose a write of the same key.
+    struct Outage;
+
+    impl Client for Outage {
+        fn call(&self, _: Operation) -> BoxFuture<'_, Outcome> {
+            Box::pin(async { Err(Failure::Unknown(String::new())) })
+        }
+    }
+
+    impl ClientContext for Outage {
+        fn random_below(&self, end: u64) -> u64 {
+            end / 2
+        }
+
+        fn now_us(&self) -> u64 {
+            0
+        }
+
+        fn wall_s(&self) -> i64 {
+            0
+        }
+
+        fn sleep(&self, _: Duration) -> BoxFuture<'_, ()> {
+            Box::pin(async {})
+        }
+    }
+
+    #[test]
+    fn key_with_many_unknown_writes_is_only_read() {
+        for name in ["register", "local-index"] {
+            let (workload, outage) = (crate::by_name(name, "").expect("the workload exists"), Arc::new(Outage));
+            let session = Session { number: 0, client: outage.clone(), context: outage, history: Arc::default() };
+            for _ in 0..30 {
+                assert!(workload.run_step(&session).as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready());
+            }
+            let operations = session.history.events().into_iter().map(|event| event.operation);
+            let writes = operations.filter(|called| matches!(called, Operation::Put { .. } | Operation::Delete { .. }));
+            assert_eq!(writes.count() as u64, UNKNOWN_WRITES_MAX, "{name}");
+        }
     }
 }

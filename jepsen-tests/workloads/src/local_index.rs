@@ -86,7 +86,7 @@ impl Workload for LocalIndexes {
                 _ => self.read(key, Some(LOCAL_INDEX)),
             };
             // Ignore the result, because it is already recorded in the history for the checker.
-            let _ = session.call(operation).await;
+            let _ = self.keys.call_or_read(session, key, operation, self.read(key, None)).await;
         })
     }
 

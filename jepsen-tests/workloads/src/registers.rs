@@ -72,7 +72,7 @@ impl Workload for Registers {
                 15..19 => (self.put(key, value, Some(holds(likely))), Some(value)),
                 _ => (Operation::Delete { table, key: key_item(key), condition: None }, None),
             };
-            let now = match session.call(operation).await {
+            let now = match self.keys.call_or_read(session, key, operation, self.read(key)).await {
                 Ok(Answer::Item(item)) => item.and_then(|item| number(&item, "v")),
                 Ok(Answer::Written(_)) => then,
                 _ => return,
