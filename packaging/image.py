@@ -19,6 +19,7 @@ PACKAGES = [
     *("dash", "bash", "coreutils"),
     *("python3", "python3-boto3", "nodejs"),
 ]
+BOTOCORE_MODELS = "usr/lib/python3/dist-packages/botocore/data"
 USER = 8000
 # The image's name in engines that use fully qualified names, such as containerd.
 QUALIFIED_NAME = "localhost/stator"
@@ -69,13 +70,21 @@ def prune(root):
     folders = [root / "usr/share" / name for name in ("info", "lintian", "locale", "man")] + list(
         root.glob("usr/lib/*/gconv")
     )
-    for service in (root / "usr/lib/python3/dist-packages/botocore/data").glob("*/"):
+    for service in (root / BOTOCORE_MODELS).glob("*/"):
         folders += sorted(service.glob("*/"))[:-1]
     for folder in filter(Path.is_dir, folders):
         shutil.rmtree(folder)
     for path in list((root / "usr/share/doc").rglob("*")):
         if path.is_file() and not path.is_symlink() and path.name != "copyright":
             path.unlink()
+    for model in (root / BOTOCORE_MODELS).glob("*/*/*.json"):
+        content = json.loads(model.read_bytes(), object_hook=without_documentation)
+        model.write_text(json.dumps(content, separators=(",", ":")))
+
+
+def without_documentation(part):
+    """Empties the text that only `help()` shows, which is most of botocore's models. A member of that name stays."""
+    return part | {"documentation": ""} if isinstance(part.get("documentation"), str) else part
 
 
 def compile_python(root):
