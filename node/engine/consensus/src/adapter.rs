@@ -22,7 +22,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use state::State;
-use stator_environment::DiskError;
+use stator_environment::{BoxFuture, DiskError};
 use std::{
     sync::{
         Arc, Weak,
@@ -105,7 +105,13 @@ impl Context {
 
 impl Instance {
     /// Starts openraft from the replica's log and state, with the stored `vote`. Elections are disabled at first.
-    pub(crate) async fn start(replica: &Arc<Replica>, vote: VoteRecord) -> Result<Arc<Instance>, DiskError> {
+    ///
+    /// The future is boxed, because each crate that awaits an async function compiles all generic code behind it again.
+    pub(crate) fn start(replica: &Arc<Replica>, vote: VoteRecord) -> BoxFuture<'_, Result<Arc<Instance>, DiskError>> {
+        Box::pin(Instance::start_raft(replica, vote))
+    }
+
+    async fn start_raft(replica: &Arc<Replica>, vote: VoteRecord) -> Result<Arc<Instance>, DiskError> {
         fn failed(error: impl ToString) -> DiskError {
             DiskError::Failed { action: "start a replica", reason: error.to_string() }
         }
@@ -113,7 +119,7 @@ impl Instance {
         let config = Arc::new(config(&replica.node.settings).validate().map_err(failed)?);
         let log = Log::new(context.clone(), replica.log());
         let (state, links) = (State::new(log.clone(), &replica.state.applied()?)?, network::Links(context.clone()));
-        let raft = Box::pin(openraft::Raft::new(replica.id.0, config, links, log, state));
+        let raft = openraft::Raft::new(replica.id.0, config, links, log, state);
         let raft = runtime::scope(context.clone(), raft).await.map_err(failed)?;
         // openraft publishes its first metrics before it answers a call.
         raft.with_raft_state(|_| ()).await.map_err(failed)?;
