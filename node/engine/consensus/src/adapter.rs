@@ -23,6 +23,7 @@ use openraft::{
 use parking_lot::Mutex;
 use state::State;
 use stator_environment::{BoxFuture, DiskError};
+use stator_item::PartitionId;
 use std::{
     sync::{
         Arc, Weak,
@@ -50,6 +51,7 @@ pub(crate) struct Instance {
 pub(crate) struct Context {
     node: Arc<Node>,
     replica: Weak<Replica>,
+    partition: PartitionId,
     /// Held during each log write. openraft's shutdown does not wait for all its tasks, and hangs if the disk does, so
     /// this flag is what keeps a stopped instance from writing.
     is_stopped: Mutex<bool>,
@@ -70,6 +72,7 @@ impl Context {
         Arc::new(Context {
             node: replica.node.clone(),
             replica: Arc::downgrade(replica),
+            partition: replica.partition,
             is_stopped: Mutex::new(false),
             vote: Mutex::new(vote),
             voted_at: Mutex::new(None),

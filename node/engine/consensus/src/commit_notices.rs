@@ -32,6 +32,10 @@ impl<N> CommitNotices<N> {
         self.waiting.insert(receiver, notice);
     }
 
+    pub(crate) fn make_due(&mut self, now: Duration) {
+        self.due_at = Some(now);
+    }
+
     /// Drops the notice for `receiver`, because a later append has the commit position.
     pub(crate) fn cancel(&mut self, receiver: u64) {
         self.waiting.remove(&receiver);

@@ -14,7 +14,7 @@ use crate::{
     wire::Request,
 };
 use stator_environment::Environment;
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -32,7 +32,7 @@ pub(crate) enum Event {
     Written,
     Append(Part),
     /// An append that only has a new commit position, and may be delayed.
-    CommitNotice(NodeId, Request),
+    CommitNotice(PartitionId, NodeId, Request),
 }
 
 /// The driver's queue. A leader has one append and one heartbeat in flight for each follower, and
@@ -79,7 +79,13 @@ fn run_round(node: &Arc<Node>, events: &mut Vec<Event>, notices: &mut CommitNoti
                 }
                 outgoing.add(part, bytes_max);
             }
-            Event::CommitNotice(to, notice) => notices.delay(notice.to, (to, notice), now),
+            Event::CommitNotice(partition, to, notice) => {
+                notices.delay(notice.to, (to, notice), now);
+                // Nodes act on the catalog: a new table's groups cannot elect their leaders until the others know it.
+                if partition == PartitionId::CATALOG {
+                    notices.make_due(now);
+                }
+            }
         }
     }
     if needs_sync {

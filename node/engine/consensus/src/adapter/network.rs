@@ -107,7 +107,11 @@ impl Link {
         let mut append = requests.next().await?;
         // The first request may be a probe. A later one without entries only has a new commit position.
         while !is_first && append.entries.is_empty() {
-            self.context.node.notify_driver(Event::CommitNotice(self.to.1, self.header(&append)));
+            self.context.node.notify_driver(Event::CommitNotice(
+                self.context.partition,
+                self.to.1,
+                self.header(&append),
+            ));
             append = requests.next().await?;
         }
         let (vote, result) = (append.vote, self.append(append, is_first).await);

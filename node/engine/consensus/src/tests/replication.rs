@@ -154,11 +154,11 @@ fn leader_sends_a_snapshot_to_a_follower_that_asks_for_one_although_the_log_is_c
     });
 }
 
-/// Starts `count` groups on three nodes, and returns their leaders, which are all on node 1.
-async fn many_groups(count: u64) -> (TestCluster, Vec<crate::Group>) {
+/// Starts a group for each partition on three nodes, and returns their leaders, which are all on node 1.
+async fn many_groups(partitions: impl IntoIterator<Item = u64>) -> (TestCluster, Vec<crate::Group>) {
     let (mut cluster, mut leaders) = (TestCluster::new(1, settings()), Vec::new());
     (1..=3).for_each(|number| drop(cluster.boot(number)));
-    for group in 1..=count {
+    for group in partitions {
         let voters = [1, 2, 3].map(|number| (ReplicaId(10 * group + number), node(number)));
         for (id, node) in voters {
             cluster.open_replica(node.0, PartitionId(group), id).await;
@@ -174,7 +174,7 @@ async fn many_groups(count: u64) -> (TestCluster, Vec<crate::Group>) {
 #[test]
 fn entries_that_many_groups_propose_together_share_one_message_for_each_peer() {
     run(async {
-        let (cluster, leaders) = many_groups(20).await;
+        let (cluster, leaders) = many_groups(1..=20).await;
         let metrics = &cluster.groups(1).0.metrics;
         let sent = || (metrics.appends.get(), metrics.append_batches.get());
         let before = sent();
@@ -187,7 +187,7 @@ fn entries_that_many_groups_propose_together_share_one_message_for_each_peer() {
 #[test]
 fn group_commits_although_another_group_in_the_same_message_has_no_followers() {
     run(async {
-        let (cluster, leaders) = many_groups(2).await;
+        let (cluster, leaders) = many_groups(1..=2).await;
         for number in [2, 3] {
             cluster.groups(number).group(ReplicaId(10 + number)).expect("the replica should be open").close().await;
         }
@@ -195,4 +195,20 @@ fn group_commits_although_another_group_in_the_same_message_has_no_followers() {
         leaders[1].propose(payload(1)).await.expect("the proposal should commit");
         assert!(start.elapsed() < ms(20), "{:?}", start.elapsed());
     });
+}
+
+#[test]
+fn commit_notice_under_load_is_delayed_except_for_the_catalog() {
+    for (partition, is_delayed) in [(PartitionId(7), true), (PartitionId::CATALOG, false)] {
+        run(async {
+            let (cluster, leaders) = many_groups([partition.0]).await;
+            let mut last = None;
+            for _ in 0..2 {
+                last = leaders[0].propose(payload(1)).await.ok();
+                pause(10).await;
+            }
+            let follower = cluster.groups(2).groups()[0].status().expect("the follower should be running");
+            assert_eq!(follower.committed < last, is_delayed, "{partition}");
+        });
+    }
 }
