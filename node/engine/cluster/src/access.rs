@@ -196,6 +196,11 @@ impl Node {
         self.host.all()
     }
 
+    /// Returns the replicas of the partitions that this node leads, without visiting the others.
+    pub fn led_replicas(&self) -> Vec<Arc<Replica>> {
+        self.host.led_replicas()
+    }
+
     /// Returns a handle for looking up the local replica and the leader of a partition.
     pub fn locator(&self) -> PartitionLocator<'_> {
         PartitionLocator(self)

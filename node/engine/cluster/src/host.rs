@@ -99,6 +99,11 @@ impl Host {
         self.replicas.read().values().cloned().collect()
     }
 
+    pub fn led_replicas(&self) -> Vec<Arc<Replica>> {
+        let (led, replicas) = (self.deps.groups.led_partitions(), self.replicas.read());
+        led.iter().filter_map(|partition| replicas.get(partition)).filter(|it| it.leadership().leads).cloned().collect()
+    }
+
     /// Returns the Raft groups that this node leads, including the catalog's group.
     pub fn led_groups(&self) -> Vec<Group> {
         self.deps.groups.groups().into_iter().filter(|group| group.leadership().borrow().leads).collect()

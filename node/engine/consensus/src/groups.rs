@@ -80,6 +80,11 @@ impl Groups {
         self.0.all().into_iter().map(Group).collect()
     }
 
+    /// Returns the partitions that this node leads, in order.
+    pub fn led_partitions(&self) -> Vec<PartitionId> {
+        self.0.leaders.lock().iter().map(|(partition, _)| *partition).collect()
+    }
+
     /// Durably deletes the log and vote of a closed replica. Its ID must never be used for a member again.
     pub async fn remove(&self, replica: ReplicaId) -> Result<(), ConsensusError> {
         if self.0.replica(replica).is_some() {

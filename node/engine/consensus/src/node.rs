@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_environment::{Environment, Network, NetworkError, RaftLog, Service};
-use stator_item::{NodeId, ReplicaId};
+use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
@@ -37,6 +37,8 @@ pub(crate) struct Node {
     pub(crate) replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
     /// Includes every replica that is not quiescent, so that a tick need not visit the others.
     pub(crate) woken: Mutex<BTreeSet<ReplicaId>>,
+    /// The replicas that lead, so that the periodic work of leaders need not visit the others.
+    pub(crate) leaders: Mutex<BTreeSet<(PartitionId, ReplicaId)>>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
     /// The replicas whose last snapshot did not fit on the disk, and until when they refuse the next one.
     pub(crate) snapshots_refused_until: Mutex<BTreeMap<ReplicaId, Duration>>,
@@ -65,6 +67,7 @@ impl Node {
             searches: SearchQueue::default(),
             replicas: Mutex::default(),
             woken: Mutex::default(),
+            leaders: Mutex::default(),
             failure: watch::Sender::new(None),
             snapshots_refused_until: Mutex::default(),
         })

@@ -227,10 +227,10 @@ impl Replica {
             if now.leader.is_some() && (now.term, now.leader) != (before.term, before.leader) {
                 metrics.leader_changes.inc();
             }
-            match (before.leads, now.leads) {
-                (false, true) => _ = metrics.groups_led.inc(),
-                (true, false) => _ = metrics.groups_led.dec(),
-                _ => {}
+            if before.leads != now.leads {
+                let (mut leaders, key) = (self.node.leaders.lock(), (self.partition, self.id));
+                _ = if now.leads { leaders.insert(key) } else { leaders.remove(&key) };
+                metrics.groups_led.set(leaders.len() as i64);
             }
             (*before, is_elected) = (now, now.leads);
             true

@@ -212,3 +212,14 @@ fn commit_notice_under_load_is_delayed_except_for_the_catalog() {
         });
     }
 }
+
+#[test]
+fn led_partitions_omit_groups_that_were_transferred_or_closed() {
+    run(async {
+        let (cluster, leaders) = many_groups(1..=3).await;
+        leaders[0].transfer(ReplicaId(12), DEADLINE).await.expect("the transfer should succeed");
+        leaders[1].close().await;
+        let led = [1, 2, 3].map(|number| cluster.groups(number).led_partitions());
+        assert_eq!(led, [vec![PartitionId(3)], vec![PartitionId(1)], vec![]]);
+    });
+}

@@ -24,9 +24,8 @@ pub(super) async fn detect(shared: Arc<Shared>) {
         if inventory.recovery_days.is_empty() {
             continue;
         }
-        for replica in node.replicas() {
+        for replica in node.led_replicas() {
             if inventory.recovery_days.contains_key(&replica.table_id())
-                && replica.leadership().leads
                 && let Some((partition, timestamp)) =
                     replica.applied(|state| (state.partition(), state.last_timestamp()))
                 && let Err(error) = ClockSkews(archive).record(replica.table_id(), partition, timestamp.wall_ms).await
