@@ -12,9 +12,8 @@ ARGS ?=
 # Each pytest worker starts its own nodes and spends most of its time waiting for them.
 PYTEST ?= -q -n 4 --dist worksteal
 
-# The simulation seeds of `make test`: mixed workloads, then each workload alone. They are few, because the build is
-# unoptimised.
-CI_SEEDS := --seeds 2 --each 1 --seconds 15
+# The simulation seeds of `make test`, with mixed workloads. They are few, because the build is unoptimised.
+CI_SEEDS := --seeds 6 --seconds 15
 # The seeds that `make test-full` runs, weighted by how many bugs each workload has found.
 FULL_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
@@ -28,7 +27,7 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
-.PHONY: estimate package-tools image-tools package-test-tools
+.PHONY: test-rust-slow estimate package-tools image-tools package-test-tools
 .PHONY: test-terraform install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
@@ -125,6 +124,9 @@ NEXTEST = nextest=$$(setup/nextest) && $$nextest nextest run --workspace --cargo
 
 test-rust: programs ## Run the unit, property and process tests.
 	$(NEXTEST) -E 'not package(stator-simulation)'
+
+test-rust-slow: programs ## Run the Rust tests that .config/nextest.toml lists as slow.
+	$(NEXTEST) --ignore-default-filter -E 'not default()'
 
 # Keeping freed memory for the next run saves 10% of the simulation's time.
 test-scenarios test-seeds test-mutants: export MIMALLOC_PURGE_DELAY := -1

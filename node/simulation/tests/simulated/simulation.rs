@@ -52,6 +52,7 @@ fn simulation_gives_restores_more_memory_if_it_chooses_tiny_backup_files() {
 /// If the leader lease lasts far longer than the time for which followers refuse to vote, a deposed leader serves stale
 /// reads. The checker must catch that, and the failing run must shrink to fewer faults.
 #[test]
+#[ignore = "slow: `make coverage` and `make test-full` run it"]
 fn stale_reads_from_an_overlong_leader_lease_are_detected() {
     let workloads = vec!["register"];
     let mut settings = RunSettings { fault_duration: Duration::from_secs(20), workloads, ..RunSettings::default() };
