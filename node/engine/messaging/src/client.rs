@@ -214,11 +214,13 @@ impl Messages {
     }
 }
 
-/// Returns whether services send such writes to several entities at once, and repeat them all if one fails. That one
-/// must be retried alone, because the others may fill the partition's queue in every attempt.
+/// Returns whether a refusal would make the caller repeat more than this write: its writes to other entities, or the
+/// work whose result it stores. Those may fill the partition's queue in every attempt, so the write is retried alone.
 fn waits_if_overloaded(write: &Write) -> bool {
     match write {
-        Write::Configure(_) | Write::Delete => true,
+        Write::Configure(_) | Write::Delete | Write::Settle(_) => true,
+        // A client's request that creates an entity is throttled.
+        Write::Commit(commit) => commit.state_version > 0,
         Write::Append(append) => append.messages.iter().any(|message| message.origin.is_some()),
         _ => false,
     }

@@ -1,8 +1,9 @@
 //! The failure scenarios that need a rule of their own. Each must also fail if its rule is disabled by a mutant.
 
 use super::*;
+use futures::FutureExt;
 use stator_commands::messages::Receive;
-use stator_messages::{Candidate, Claim, DeadLetter};
+use stator_messages::{Candidate, Claim, Commit, DeadLetter};
 use stator_mutants::Mutant;
 
 fn batch_that_is_sent_again_after_its_senders_leader_died_arrives_once_and_in_order() {
@@ -53,6 +54,27 @@ fn receipt_stays_valid_after_its_timeout_until_the_next_claim() {
         let second = cluster.receive(1, Duration::ZERO).await;
         assert!(!cluster.settle(&first[0], Action::Delete).await);
         assert!(cluster.settle(&second[0], Action::Delete).await);
+    });
+}
+
+fn overloaded_partition_throttles_new_work_but_stores_results() {
+    run_with(1, Settings::default(), async |cluster| {
+        let commit = |state_version| {
+            let commit = Commit { create: Some(settings()), state_version, ..Commit::default() };
+            cluster.client().commit(QUEUE, commit, cluster.deadline())
+        };
+        // This never yields, so the leader cannot take commands from its queue.
+        let overload = || {
+            let refusal = (0..10_000).find_map(|_| tokio::task::unconstrained(commit(0)).now_or_never());
+            assert!(matches!(refusal, Some(Err(MessagesError::Throttled(_)))), "{refusal:?}");
+        };
+        commit(0).await.unwrap();
+        cluster.append(QUEUE, [pulled("a")]).await;
+        let received = cluster.receive(1, Duration::ZERO).await;
+        overload();
+        commit(1).await.unwrap();
+        overload();
+        assert!(cluster.settle(&received[0], Action::Delete).await);
     });
 }
 
@@ -151,6 +173,7 @@ scenarios! {
     timer_of_a_quiescent_partition_fires_within_five_seconds_after_its_leader_has_died: SkipLeaderSearch,
     cancelled_long_poll_hides_no_message_even_if_it_was_forwarded: KeepCancelledLongPoll,
     receipt_from_before_a_purge_deletes_no_later_message: ReuseNumbers,
+    overloaded_partition_throttles_new_work_but_stores_results: FailOverloadedEntityWrite,
 }
 
 #[test]
