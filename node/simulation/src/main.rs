@@ -78,7 +78,7 @@ struct Arguments {
     /// Run the named scripted scenarios (all if none are named) instead of random seeds.
     #[arg(
         long, num_args = 0.., value_delimiter = ',', value_parser = scenario_names(),
-        conflicts_with_all = ["seed", "forever"]
+        conflicts_with_all = ["trace", "faults", "forever"]
     )]
     scenarios: Option<Vec<String>>,
     /// Enable the named mutants (all if none are named) one at a time, and fail if any of these deliberate bugs goes
@@ -118,8 +118,7 @@ fn main() -> ExitCode {
         return test_mutants(names, jobs);
     }
     if let Some(names) = &arguments.scenarios {
-        let seeds = arguments.first..arguments.first.saturating_add(arguments.seeds.unwrap_or(3));
-        return run_scenarios(names, &seeds.collect::<Vec<_>>(), jobs);
+        return run_scenarios(names, jobs, &arguments);
     }
     let record = run_all(batches(&arguments, &settings), jobs, &arguments);
     println!("{record}");
@@ -197,13 +196,17 @@ fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
 
 /// Runs the named scenarios, or all if `names` is empty, and prints how often each one reached the situation that it
 /// tests.
-fn run_scenarios(names: &[String], seeds: &[u64], jobs: usize) -> ExitCode {
+fn run_scenarios(names: &[String], jobs: usize, arguments: &Arguments) -> ExitCode {
+    let range = arguments.first..arguments.first.saturating_add(arguments.seeds.unwrap_or(3));
+    let seeds = arguments.seed.map_or_else(|| range.collect(), |seed| vec![seed]);
     let selected = ALL.iter().filter(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name));
     let mut all_passed = true;
     for scenario in selected {
         let started = Instant::now();
         let (next, checks, violations) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
         let work = || {
+            #[cfg(debug_assertions)]
+            stator_mutants::activate(arguments.with_mutant);
             while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                 let result = (scenario.run)(*seed);
                 checks.fetch_add(result.checks.into(), Ordering::Relaxed);
