@@ -233,7 +233,7 @@ build-tools:
 estimate:
 	@setup/tools build
 	@rocksdb=$$(setup/rocksdb) && \
-		setup/estimate $(CARGO_TARGET_DIR)/debug/stator $$([ $$rocksdb = prebuilt ] && echo 16 || echo 26)
+		setup/estimate $(CARGO_TARGET_DIR)/debug/stator $$([ $$rocksdb = prebuilt ] && echo 20 || echo 30)
 
 test-tools:
 	@setup/tools test
