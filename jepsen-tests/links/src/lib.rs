@@ -118,7 +118,8 @@ impl Links {
                     let from = match callers {
                         Callers::Clients => Endpoint::Clients,
                         Callers::Nodes => {
-                            shared.origins.find(from.port()).await.map_or(Endpoint::External, Endpoint::Node)
+                            let node = shared.origins.find((from.port(), address.port())).await;
+                            node.map_or(Endpoint::External, Endpoint::Node)
                         }
                     };
                     // Ignore the error, because both peers notice the closed connection themselves.
