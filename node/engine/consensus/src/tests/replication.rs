@@ -204,7 +204,7 @@ fn commit_notice_under_load_is_delayed_except_for_the_catalog() {
             let (cluster, leaders) = many_groups([partition.0]).await;
             let mut last = None;
             for _ in 0..2 {
-                last = leaders[0].propose(payload(1)).await.ok();
+                last = Some(leaders[0].propose(payload(1)).await.expect("the proposal should commit"));
                 pause(10).await;
             }
             let follower = cluster.groups(2).groups()[0].status().expect("the follower should be running");
