@@ -30,6 +30,11 @@ impl PartitionLocator<'_> {
         self.0.host.replica(partition)
     }
 
+    /// Returns the replicas of the partitions that this node leads, without visiting the others.
+    pub fn led_replicas(self) -> Vec<Arc<Replica>> {
+        self.0.host.led_replicas()
+    }
+
     /// Returns the Raft group of this node's replica of a partition or of the catalog.
     pub fn group(self, partition: PartitionId) -> Option<Group> {
         self.0.host.group(partition)
@@ -194,11 +199,6 @@ impl Node {
     /// Returns all partition replicas on this node, both leaders and followers.
     pub fn replicas(&self) -> Vec<Arc<Replica>> {
         self.host.all()
-    }
-
-    /// Returns the replicas of the partitions that this node leads, without visiting the others.
-    pub fn led_replicas(&self) -> Vec<Arc<Replica>> {
-        self.host.led_replicas()
     }
 
     /// Returns a handle for looking up the local replica and the leader of a partition.

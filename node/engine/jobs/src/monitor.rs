@@ -73,7 +73,7 @@ impl Scan<'_> {
 pub fn scan_partitions(node: &Node, catalog: &Catalog, check: impl Fn(&mut Scan)) -> Vec<PendingWork> {
     let now_ms = node.environment().clock.wall_ms();
     let mut pending = Vec::new();
-    for replica in &node.led_replicas() {
+    for replica in &node.locator().led_replicas() {
         replica.applied(|state| {
             let mut scan = Scan { catalog, replica, state, now_ms, pending: Vec::new() };
             check(&mut scan);

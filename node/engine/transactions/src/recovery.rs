@@ -89,7 +89,7 @@ impl Recovery {
     fn scan(self: &Arc<Recovery>, before: &BTreeMap<RecoveryKey, Duration>) -> BTreeMap<RecoveryKey, Duration> {
         let (now, catalog) = (self.node.environment().clock.elapsed(), self.node.catalog());
         let (mut seen, mut old) = (BTreeMap::new(), Vec::new());
-        for replica in self.node.led_replicas() {
+        for replica in self.node.locator().led_replicas() {
             for (required, unfinished) in replica.applied(|state| oldest(state, &catalog)).unwrap_or_default() {
                 // The partition's Raft group must not become quiescent while a transaction is unfinished.
                 replica.group().keep_active();

@@ -55,7 +55,7 @@ pub(crate) async fn limit_backlogs(node: Arc<Node>, bytes_max: u64) {
             continue;
         }
         let mut outcome = disable_largest_backlog(&node, bytes_max).await;
-        for replica in &node.led_replicas() {
+        for replica in &node.locator().led_replicas() {
             outcome = outcome.and(disable_if_unknown(&node, replica).await);
         }
         if let Err(error) = outcome {

@@ -24,7 +24,7 @@ pub(super) async fn detect(shared: Arc<Shared>) {
         if inventory.recovery_days.is_empty() {
             continue;
         }
-        for replica in node.led_replicas() {
+        for replica in node.locator().led_replicas() {
             if inventory.recovery_days.contains_key(&replica.table_id())
                 && let Some((partition, timestamp)) =
                     replica.applied(|state| (state.partition(), state.last_timestamp()))
