@@ -60,6 +60,8 @@ pub(crate) fn unsent_change(seed: u64) -> ScenarioResult {
         if watermark_ms > unsent_ms {
             return Err(format!("the watermark {watermark_ms} was announced before a write at {unsent_ms} was sent"));
         }
+        // The backlog includes the later changes until their partition has saved its progress, once a second.
+        sleep(Duration::from_secs(2)).await;
         let node = regions.clusters[1].node(FIRST).ok_or("the first node is down")?;
         let behind = backlogs(&node, node.deadline(SYNC_TIME)).await.remove(&regions.clusters[2].site.region_id());
         if behind.is_none_or(|behind| behind.changes != 1) {
