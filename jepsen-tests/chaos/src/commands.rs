@@ -11,6 +11,9 @@ use crate::{
 };
 use std::{path::Path, process::ExitCode};
 
+const NO_FINAL_READS: &str =
+    "the history ends before the final reads, so a write that seems lost may only be unread; repeat the run";
+
 pub fn run(cli: Cli) -> Result<ExitCode, Error> {
     match cli.command {
         Command::Run(arguments) => run::run(&arguments),
@@ -72,7 +75,14 @@ fn check_history_file(path: &Path) -> Result<ExitCode, Error> {
         let Some(workload) = stator_workloads::by_name(name, &prefix) else { continue };
         let instance =
             WorkloadInstance { name: name.to_owned(), prefix: format!("{prefix}{name}"), workload: workload.into() };
-        let result = check_workload(&instance, &events).result;
+        let mut result = check_workload(&instance, &events).result;
+        let mut final_reads = events.iter().filter(|event| event.client == run::FINAL_READER);
+        if !final_reads.any(|event| event.operation.table().starts_with(&instance.prefix)) {
+            result.undecided.push(NO_FINAL_READS.to_owned());
+            let possible =
+                result.violations.drain(..).map(|found| format!("{}: {}", found.property, found.explanation));
+            result.undecided.extend(possible);
+        }
         println!("{name}: {} violations, {} undecided", result.violations.len(), result.undecided.len());
         for violation in &result.violations {
             println!("  {}: {}", violation.property, violation.explanation);

@@ -34,6 +34,8 @@ use tokio::{sync::watch, task::JoinHandle};
 
 /// Time allowed for the final reads of all workloads.
 const FINAL_READS_TIMEOUT: Duration = Duration::from_secs(90);
+/// The number of the client that makes the final reads.
+pub(crate) const FINAL_READER: u64 = 1_000_000;
 /// Maximum number of workload steps per run, which amounts to a few gigabytes of history.
 const STEPS_MAX: i64 = 2_000_000;
 
@@ -295,7 +297,7 @@ impl Load {
         let deadline = Instant::now() + FINAL_READS_TIMEOUT;
         let mut missing = Vec::new();
         for instance in &self.instances {
-            let session = session(1_000_000, &self.client, &self.context, &self.history);
+            let session = session(FINAL_READER, &self.client, &self.context, &self.history);
             while let Err(error) = instance.workload.final_reads(&session).await {
                 if Instant::now() >= deadline {
                     missing.push(format!("{}: {error:?}", instance.name));
