@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// After this many timeouts the other keys stay undecided. A long run has tens of thousands.
 const TIMEOUTS_MAX: usize = 10;
 const VISUALIZATIONS_MAX: usize = 10;
-const AGREED: &str = "registers on which both checkers agree";
+const AGREED: &str = "registers on which Porcupine agrees with our checker";
 
 /// The specification of a register. It does not call our checker's model, so that they cannot share a bug.
 #[derive(Clone)]

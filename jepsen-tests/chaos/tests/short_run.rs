@@ -48,7 +48,7 @@ fn three_nodes_survive_a_leader_kill_during_splits_and_a_network_partition_durin
     assert_eq!(output.status.code(), Some(0), "{printed}");
     let page = fs::read_to_string(&report).expect("the report was written");
     assert!(page.contains("Verdict: <span class=\"valid\">valid") && page.contains("kill-leader"));
-    assert!(page.contains("register: registers on which both checkers agree"));
+    assert!(page.contains("register: registers on which Porcupine agrees with our checker"));
     assert!(fs::read_to_string(&junit).expect("the JUnit file was written").contains("failures=\"0\" errors=\"0\""));
 
     // Checking only the history file gives the same result, even if its last line is truncated.
