@@ -402,7 +402,7 @@ def test_migration_with_an_sso_profile_needs_a_login_and_renews_it(moto, migrati
     migration.variables |= dict.fromkeys(("AWS_ENDPOINT_URL_SSO", "AWS_ENDPOINT_URL_SSO_OIDC"), credential_server)
     migration.variables["AWS_ENDPOINT_URL_STS"] = moto.endpoint
     copy = ("--copy-only", "--source-profile", "sso")
-    assert "aws sso login" in migration.run(*copy, status=1)
+    assert "aws sso login --profile" in migration.run(*copy, status=1)
     log_in("company", "revoked-token")
     output = migration.run(*copy, status=1)
     assert "aws sso login" in output and "revoked-token" not in output

@@ -103,11 +103,14 @@ impl Credentials {
 /// Joins the messages of an error's causes. Those of a `CredentialsError` itself give no reason.
 fn describe(error: &CredentialsError) -> String {
     let causes = iter::successors(Some(error as &dyn std::error::Error), |&error| error.source());
-    let reasons: Vec<_> = causes.filter(|cause| !cause.is::<CredentialsError>()).map(ToString::to_string).collect();
+    let mut reasons: Vec<_> = causes.filter(|cause| !cause.is::<CredentialsError>()).map(ToString::to_string).collect();
+    reasons.dedup();
     let reason = printable(&reasons.join(": "));
     match error {
         CredentialsError::CredentialsNotLoaded(_) => format!("{NO_CREDENTIALS} ({reason})"),
-        _ => format!("cannot get credentials: {reason}. Check the AWS profile; if it uses SSO, run `aws sso login`"),
+        _ => {
+            format!("cannot get credentials: {reason}. Check the profile. For SSO, run `aws sso login --profile NAME`")
+        }
     }
 }
 
