@@ -135,7 +135,7 @@ fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
         Mutant::ActivateAfterFirstPartition | Mutant::IgnoreCacheConsistencyLevel => 25,
         Mutant::DropBusyItems => 32,
         Mutant::ResumeCopyAtNextToken => 15,
-        Mutant::MisnumberBusyItems => 795,
+        Mutant::MisnumberBusyItems => 955,
         _ => return None,
     })
 }
