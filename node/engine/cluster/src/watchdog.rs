@@ -5,9 +5,9 @@ use crate::{
     heartbeat::Heartbeats, host::Host, impairments::Impairment, members::transfer_leadership_to_any, metrics::Metrics,
 };
 use futures::{StreamExt, stream};
-use stator_catalog::decommission::is_leaving;
+use stator_catalog::{decommission::is_leaving, placement::target};
 use stator_consensus::Activity;
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -92,9 +92,24 @@ impl Watchdog {
             let mut led = self.host.led_groups();
             led.sort_by_key(|group| group.activity() != Activity::Active);
             stream::iter(led)
-                .for_each_concurrent(CONCURRENT_TRANSFERS_MAX, |group| transfer_leadership_to_any(group, &successors))
+                .for_each_concurrent(CONCURRENT_TRANSFERS_MAX, |group| {
+                    let successors = self.without_removed(group.partition(), successors.clone());
+                    async move { transfer_leadership_to_any(group, &successors).await }
+                })
                 .await;
         }
+    }
+
+    /// Leaves out the nodes that a pending membership change removes from the partition. Such a node would transfer the
+    /// leadership back, and the change would never finish. A stalled disk blocks all writes, so then any node will do.
+    fn without_removed(&self, partition: PartitionId, mut nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let catalog = self.host.client.copy.catalog();
+        if let Some(description) = catalog.plan(partition).and(catalog.partition(partition))
+            && !self.host.impairments.of(self.host.node).contains(&Impairment::DiskStalled)
+        {
+            nodes.retain(|node| target(&catalog, description).iter().any(|member| member.node == *node));
+        }
+        nodes
     }
 
     /// Returns the live nodes that are better suited to lead than this one. A node that is being decommissioned ranks

@@ -66,6 +66,20 @@ fn leader_prefers_healthier_nodes_and_steps_down_if_its_node_is_being_decommissi
 }
 
 #[test]
+fn impaired_leader_does_not_transfer_leadership_to_a_replica_that_is_being_removed() {
+    run_test(async |cluster| {
+        cluster.add_voters(&[1, 2, 3]).await;
+        cluster.admit(&[4]).await;
+        cluster.plan(CATALOG, &[1, 2, 4]).await;
+        for id in [2, 1] {
+            cluster.machines[&id].rows.set_nearly_full(true);
+            sleep(5 * SECOND).await;
+        }
+        assert_eq!(cluster.leader(CATALOG), Some(1));
+    });
+}
+
+#[test]
 fn node_with_full_disk_purges_log_despite_lagging_follower() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
