@@ -59,7 +59,7 @@ fn three_nodes_survive_a_leader_kill_during_splits_and_a_network_partition_durin
     assert_eq!(checked.status.code(), Some(0), "{printed}");
     assert!(printed.contains("register: 0 violations") && printed.contains("counter: 0 violations"), "{printed}");
 
-    // Without the final reads, a lost write cannot be told from an unread one.
+    // Without the final reads, a lost write looks the same as an unread one.
     fs::write(&history, &whole[..whole.len() / 4]).expect("writable");
     let checked = chaos(&["check", &history]);
     assert_eq!(checked.status.code(), Some(3), "{}", String::from_utf8_lossy(&checked.stdout));
