@@ -29,7 +29,7 @@ SECTIONS = {
     "apis": Section(apis.apis, 6, 0),
     "kinesis": Section(messages.kinesis, 6, 0),
     "queues": Section(messages.queues, 8, 0),
-    "timers": Section(timers.timers, 14, 0),
+    "timers": Section(timers.timers, 25, 0),
     "workflows": Section(workflows.workflows, 14, 0),
     "large": Section(large_tables.large, 28, 33),
     "latency": Section(small_tables.latency, 3.5, 0),
