@@ -115,7 +115,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     let without_majority = NoMajority::seen_by(&admin.node).unwrap_or_default().groups;
     NodeHealth {
         warnings: [own_warnings(admin), admin.links.replica_warnings(&catalog)].concat(),
-        notices: own_notices(admin),
+        notices: own_notices(admin).into_iter().chain(time_scale_notice(admin)).collect(),
         lacks_archive: AcceleratorView(&catalog).is_storage_node(admin.node.id()).then_some(admin.archive.is_default),
         unreachable_regions: admin.links.unreachable().into_iter().collect(),
         unresponsive_nodes_ms: unresponsive.map(|(node, ago)| (node.0, ago.as_millis() as u64)).collect(),
@@ -146,6 +146,13 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
     let refusal = admin.runner.known_sandbox_error().map(|refusal| refusal.to_string());
     warnings.extend(refusal.map(|text| text.replacen("this node", &format!("node {node}"), 1)));
     warnings
+}
+
+fn time_scale_notice(admin: &Administration) -> Option<String> {
+    let (node, factor) = (admin.node.id(), admin.notices.time_scale.0.get());
+    (factor > 1).then(|| {
+        format!("node {node} runs with --time-scale {factor}, so stream records and recovery points expire early")
+    })
 }
 
 /// Returns the failures of this node's public listener. They are not warnings, because any client may cause them.

@@ -113,6 +113,7 @@ pub struct Administration {
 pub struct NoticeSettings {
     pub policies_are_enforced: bool,
     pub has_public_listener: bool,
+    pub time_scale: stator_catalog::TimeScale,
     /// Set when the public listener starts.
     pub public_failures: OnceLock<FailureReporter>,
 }

@@ -270,7 +270,7 @@ fn start_services(
     let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
     let storage = (data.as_path(), &node_settings.encryption);
     let functions = functions::open(function_settings, storage, endpoints, node, buckets, &mut opened.registry)?;
-    let archive = node_settings.stores.open(node, &mut opened.registry);
+    let archive = node_settings.stores.open(node, node_settings.time_scale(), &mut opened.registry);
     let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
     stator_cluster::balance::set_probe(node, crate::resources::probe((!is_disk_shared).then(|| data.clone())));
     let settings = node_settings.all_settings();
@@ -313,6 +313,7 @@ fn start_services(
         notices: NoticeSettings {
             policies_are_enforced: node_settings.clients.authentication == Authentication::Verify,
             has_public_listener: matches!(endpoints.1, PublicEndpoint::Enabled { .. }),
+            time_scale: node_settings.time_scale(),
             public_failures: Default::default(),
         },
         isolation: Arc::default(),

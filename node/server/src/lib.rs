@@ -32,6 +32,7 @@ mod sandbox_https;
 pub mod settings;
 pub mod shutdown;
 mod sockets;
+mod time_scale;
 pub mod trust;
 mod waiting;
 mod web;

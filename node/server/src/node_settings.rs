@@ -7,10 +7,12 @@ use crate::{
         ArnSettings, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings,
         encryption::EncryptionSettings, events::EventSettings, functions::FunctionSettings, web::WebSettings,
     },
+    time_scale,
 };
 use stator_admin::KeyPair;
 use stator_admin_common::Size;
 use stator_assembly::AllSettings;
+use stator_catalog::TimeScale;
 use stator_gateway::{Authentication, TlsSettings};
 use stator_transport::JoinSecret;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
@@ -104,7 +106,12 @@ impl NodeSettings {
         settings.replica.read_threads_max = read_threads_max();
         settings.replica.stream_quota_bytes = self.tables.stream_quota.0;
         settings.replica.throttling = self.tables.throttling;
+        time_scale::shorten_jobs(&mut settings, self.time_scale());
         settings
+    }
+
+    pub(crate) fn time_scale(&self) -> TimeScale {
+        self.peers.as_ref().map(|peers| peers.time_scale).unwrap_or_default()
     }
 
     /// Returns addresses of cluster nodes to contact in addition to those stored in the data directory.
@@ -155,6 +162,7 @@ pub struct PeerSettings {
     pub balancer: stator_balancer::Settings,
     /// Whether the other nodes use the same disk, so that a move frees no space.
     pub is_disk_shared: bool,
+    pub time_scale: TimeScale,
 }
 
 /// The node to contact and the secret to use when joining a cluster.

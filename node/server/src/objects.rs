@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 use stator_archive::Keyring;
 use stator_backup_service::{Archive, ArchiveDeps};
 use stator_catalog::AcceleratorView;
+use stator_catalog::TimeScale;
 use stator_cluster::Node;
 use stator_cluster_backup_service::ClusterBackup;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects};
@@ -95,7 +96,9 @@ impl ObjectStores {
     }
 
     /// Opens the node's handle to the backup archive and to the buckets for exports and imports.
-    pub fn open(&self, node: &Arc<Node>, registry: &mut Registry) -> Arc<Archive> {
+    pub fn open(&self, node: &Arc<Node>, scale: TimeScale, registry: &mut Registry) -> Arc<Archive> {
+        let mut settings = stator_backup_service::Settings { interval: self.archive_interval, ..Default::default() };
+        crate::time_scale::shorten_archive(&mut settings, scale);
         let access = self.access.clone();
         let other = move |location: &str| {
             let location = location.parse().map_err(ObjectError::Denied)?;
@@ -107,7 +110,7 @@ impl ObjectStores {
             keys: Keyring::new(&self.archive_keys),
             open_other: Arc::new(other),
             buckets: self.buckets(node),
-            settings: stator_backup_service::Settings { interval: self.archive_interval, ..Default::default() },
+            settings,
         };
         Archive::new(node, deps, registry)
     }

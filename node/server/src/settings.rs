@@ -252,6 +252,9 @@ pub struct ClusterArgs {
     /// Exit when the parent process with this PID exits, so that `stator demo` leaves no nodes behind
     #[arg(long, env = "STATOR_PARENT", hide = true, value_name = "PID")]
     pub parent: Option<i32>,
+    /// Make retention periods and background schedules this many times shorter, for the endurance test
+    #[arg(long, env = "STATOR_TIME_SCALE", hide = true, default_value = "1", value_name = "FACTOR")]
+    pub time_scale: std::num::NonZeroU32,
     #[command(flatten)]
     pub balancing: balancing::Balancing,
 }

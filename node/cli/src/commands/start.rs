@@ -44,15 +44,8 @@ fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<No
     check_web_tls(&settings.clients)?;
     let secrets = secret_files(&settings);
     let tls = tls(settings.clients.tls_cert, settings.clients.tls_key)?;
-    let accelerator = settings.accelerator.accelerator.map(|address| ("--accelerator", address));
-    for (flag, address) in [Some(("--listen", settings.clients.listen)), accelerator].into_iter().flatten() {
-        if tls.is_none() && !address.ip().is_loopback() && !settings.clients.insecure_http {
-            return Err(ServerError::Usage(format!(
-                "{flag} {address} without TLS: anyone who can see the traffic can read all data and replay signed \
-                 requests. Pass --tls-cert and --tls-key, or pass --insecure-http if the network is private or a proxy \
-                 terminates TLS"
-            )));
-        }
+    if tls.is_none() && !settings.clients.insecure_http {
+        check_loopback(settings.clients.listen, settings.accelerator.accelerator)?;
     }
     let join_secret = secret::read(settings.cluster.join_secret_file.as_deref(), "STATOR_JOIN_SECRET")?;
     let join_secret = join_secret.map(|text| text.parse()).transpose()?;
@@ -86,6 +79,7 @@ fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<No
             join,
             balancer: settings.cluster.balancing.into(),
             is_disk_shared: settings.cluster.shared_disk,
+            time_scale: stator_catalog::TimeScale(settings.cluster.time_scale),
         }),
         zone: settings.cluster.zone,
         is_accelerator,
@@ -108,6 +102,19 @@ fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<No
         events: settings.events,
         stores,
     })
+}
+
+/// Refuses to serve clients without TLS on an address that other machines can reach.
+fn check_loopback(listen: SocketAddr, accelerator: Option<SocketAddr>) -> Result<(), ServerError> {
+    let accelerator = accelerator.map(|address| ("--accelerator", address));
+    match [("--listen", listen)].into_iter().chain(accelerator).find(|(_, address)| !address.ip().is_loopback()) {
+        None => Ok(()),
+        Some((flag, address)) => Err(ServerError::Usage(format!(
+            "{flag} {address} without TLS: anyone who can see the traffic can read all data and replay signed \
+             requests. Pass --tls-cert and --tls-key, or pass --insecure-http if the network is private or a proxy \
+             terminates TLS"
+        ))),
+    }
 }
 
 /// Returns the files that functions must not read.

@@ -25,7 +25,7 @@ pub use restore::{RESTORES_MAX, Restore, RestoreChange, RestoreProgress, Restore
 pub(crate) use restore::{fail_restore, finish_restore};
 pub use schedule::{Schedule, is_backup_due};
 
-use crate::{Catalog, JobId};
+use crate::{Catalog, JobId, TimeScale};
 use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use stator_mutants::{Mutant, is};
@@ -70,6 +70,8 @@ pub struct Inventory {
     pub restores: BTreeMap<TableId, Arc<Restore>>,
     /// Backup schedules by table name, so that a schedule survives when its table is deleted and created again.
     pub schedules: BTreeMap<String, Schedule>,
+    /// Shortens the recovery periods. It is in the catalog because all replicas must agree on what has expired.
+    pub time_scale: TimeScale,
 }
 
 impl Inventory {
@@ -145,7 +147,8 @@ impl Inventory {
     }
 
     fn period_from_ms(&self, table: TableId, now_ms: u64) -> Option<u64> {
-        self.recovery_days.get(&table).map(|days| now_ms.saturating_sub(u64::from(*days) * DAY_MS))
+        let days = *self.recovery_days.get(&table)?;
+        Some(now_ms.saturating_sub(self.time_scale.shorten_ms(u64::from(days) * DAY_MS)))
     }
 
     /// Returns the backup chain from which to restore the table to `at_ms`: the latest chain that covers that time,

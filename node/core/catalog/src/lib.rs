@@ -37,6 +37,7 @@ mod step;
 pub mod system_table;
 #[doc(hidden)]
 pub mod testing;
+mod time_scale;
 
 pub use acceleration::{Acceleration, AcceleratorChange, AcceleratorView, ConsistencyLevel};
 pub use authority::{CaChange, CaRefusal, CaRotation, CaRotationStep, ClusterKeys, TrustedAuthorities};
@@ -78,6 +79,7 @@ pub use table::{
     StreamLabel, StreamStatus, StreamView, TableClass, TableDescription, TableStatus, Throughput, TimeToLive,
     TimeToLiveStatus, VectorSchema,
 };
+pub use time_scale::TimeScale;
 
 use stator_item::{NodeId, ReplicaId};
 

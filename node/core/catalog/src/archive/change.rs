@@ -6,8 +6,8 @@ use super::{
     clocks, is_backup_due, needed_chains,
 };
 use crate::{
-    Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, global_table::is_backfilling,
-    step::done_if,
+    Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, TimeScale,
+    global_table::is_backfilling, step::done_if,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
@@ -66,6 +66,8 @@ pub enum ArchiveChange {
         /// The random id of the process.
         id: u64,
     },
+    /// Sets [`Inventory::time_scale`].
+    TimeScale(TimeScale),
 }
 
 /// The reason why a backup or restore request was refused.
@@ -163,6 +165,9 @@ impl ArchiveChange {
             ArchiveChange::Restore(change) => change.apply(catalog, at),
             ArchiveChange::Clock(change) => Ok(change.apply(catalog)),
             ArchiveChange::Session { node, id } => Ok(set_session(catalog, node, id)),
+            ArchiveChange::TimeScale(scale) => {
+                Ok(done_if(std::mem::replace(&mut inventory(catalog).time_scale, scale) != scale))
+            }
         }
     }
 }

@@ -102,6 +102,17 @@ fn daily() -> ArchiveChange {
 }
 
 #[test]
+fn recovery_window_under_a_time_scale_starts_that_much_later() {
+    let mut fixture = Fixture::new();
+    fixture.set_recovery_days(Some(2));
+    fixture.open_latest_chain();
+    fixture.now_ms += 3 * DAY_MS;
+    assert_eq!(fixture.earliest_ms(), Some(fixture.now_ms - 2 * DAY_MS));
+    fixture.step(ArchiveChange::TimeScale(crate::TimeScale(4.try_into().unwrap()))).unwrap();
+    assert_eq!(fixture.earliest_ms(), Some(fixture.now_ms - DAY_MS / 2));
+}
+
+#[test]
 fn replaced_backup_chain_is_kept_until_it_falls_out_of_the_pitr_period() {
     let mut fixture = Fixture::new();
     fixture.set_recovery_days(Some(2));

@@ -1,5 +1,6 @@
 //! Tunable settings of the archive.
 
+use stator_catalog::TimeScale;
 use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,6 +39,8 @@ pub struct Settings {
     pub stall_timeout: Duration,
     /// How long a restore waits for unresponsive nodes before it builds their partitions elsewhere.
     pub builder_timeout: Duration,
+    /// Shortens the recovery periods. The catalog's leader stores its value in the catalog.
+    pub time_scale: TimeScale,
 }
 
 impl Default for Settings {
@@ -58,6 +61,7 @@ impl Default for Settings {
             clock_jump_wait_max: Duration::from_secs(24 * 3_600),
             stall_timeout: Duration::from_secs(3_600),
             builder_timeout: Duration::from_secs(30),
+            time_scale: TimeScale::default(),
         }
     }
 }

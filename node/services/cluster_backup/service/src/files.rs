@@ -113,7 +113,8 @@ async fn read_header(store: &Store, key: &str) -> Result<Header, ArchiveError> {
 pub(crate) fn expired_snapshots(names: &[SnapshotName], catalog: &Catalog, wall_ms: u64) -> Vec<SnapshotName> {
     let backups = catalog.archive.backups.values().filter_map(|backup| backup.point_in_time);
     let backups_ms: Vec<u64> = backups.map(|point| point.at_ms).collect();
-    layout::expired(names, wall_ms.min(catalog.archive_clocks.retention.now_ms), &backups_ms)
+    let now_ms = wall_ms.min(catalog.archive_clocks.retention.now_ms);
+    layout::expired(names, now_ms.saturating_sub(catalog.archive.time_scale.shorten_ms(RETENTION_MS)), &backups_ms)
 }
 
 /// The search for code files and schedule files that no snapshot needs.

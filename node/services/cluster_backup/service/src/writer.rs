@@ -197,7 +197,7 @@ impl Writer {
 
     async fn expire_periodically(&self) {
         loop {
-            self.node.environment().sleep(EXPIRY_INTERVAL).await;
+            self.node.environment().sleep(self.archive.settings.time_scale.shorten(EXPIRY_INTERVAL)).await;
             if self.is_active()
                 && let Err(error) = self.expire().await
             {

@@ -79,10 +79,10 @@ pub fn select(names: &[SnapshotName], at_ms: u64) -> Result<SnapshotName, NoSnap
     }
 }
 
-/// Returns the snapshots that were replaced more than [`RETENTION_MS`] before `now_ms`, and that no backup needs.
+/// Returns the snapshots that were replaced before `horizon_ms`, and that no backup needs.
 /// `names` must be sorted, and `backups_ms` are the backups' points in time. A backup needs its snapshot and also the
 /// next one, which shows [`select`] that none is missing in between.
-pub fn expired(names: &[SnapshotName], now_ms: u64, backups_ms: &[u64]) -> Vec<SnapshotName> {
+pub fn expired(names: &[SnapshotName], horizon_ms: u64, backups_ms: &[u64]) -> Vec<SnapshotName> {
     let mut needed = BTreeSet::new();
     for at_ms in backups_ms {
         let next = names.partition_point(|name| name.at_ms <= *at_ms);
@@ -90,7 +90,7 @@ pub fn expired(names: &[SnapshotName], now_ms: u64, backups_ms: &[u64]) -> Vec<S
     }
     let pairs = names.iter().zip(names.iter().skip(1)).enumerate();
     pairs
-        .filter(|(index, (_, next))| next.at_ms.saturating_add(RETENTION_MS) < now_ms && !needed.contains(index))
+        .filter(|(index, (_, next))| next.at_ms < horizon_ms && !needed.contains(index))
         .map(|(_, (name, _))| *name)
         .collect()
 }

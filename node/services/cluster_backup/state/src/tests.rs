@@ -251,7 +251,7 @@ proptest! {
         horizon_ms in 0..100u64,
     ) {
         let all = names(times);
-        let deleted = expired(&all, horizon_ms + RETENTION_MS, &backups);
+        let deleted = expired(&all, horizon_ms, &backups);
         let kept: Vec<SnapshotName> = all.iter().copied().filter(|name| !deleted.contains(name)).collect();
         for at_ms in 0..101 {
             let (before, after) = (select(&all, at_ms).ok(), select(&kept, at_ms).ok());

@@ -62,11 +62,15 @@ impl Job for Retention {
     type Error = ArchiveError;
 
     fn due(&self, catalog: &Catalog) -> Vec<()> {
-        self.next(catalog).map(drop).into_iter().collect()
+        let is_scale_outdated = catalog.archive.time_scale != self.0.archive.settings.time_scale;
+        Vec::from_iter((is_scale_outdated || self.next(catalog).is_some()).then_some(()))
     }
 
     async fn work(&self, (): &()) -> Result<(), ArchiveError> {
-        let catalog = self.0.node.catalog();
+        let (catalog, scale) = (self.0.node.catalog(), self.0.archive.settings.time_scale);
+        if catalog.archive.time_scale != scale {
+            self.0.archive.change(ArchiveChange::TimeScale(scale)).await?;
+        }
         let (from, Some((to, uptime_ms))) = (catalog.archive_clocks.retention, self.next(&catalog)) else {
             return Ok(());
         };
