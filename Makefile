@@ -28,7 +28,7 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 .PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
 .PHONY: test-rust-slow estimate package-tools image-tools package-test-tools
-.PHONY: test-terraform install fix fuzz release package image test-packages help
+.PHONY: endurance test-terraform install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
 run: estimate ## Options: ARGS="--listen 127.0.0.1:9000 --ephemeral", ROCKSDB_COMPILE=1 (no prebuilt RocksDB)
@@ -65,6 +65,11 @@ chaos: test-tools ## Options: ARGS="--faults pause,isolate"
 	$(CARGO_TARGET_DIR)/debug/stator-chaos run --workload register,counter \
 		--faults kill,kill-leader,isolate,isolate-leader,split+kill,merge+isolate,move --duration 2m \
 		--report chaos-report.html --history chaos-history.jsonl $(ARGS)
+
+endurance: ## Run two regions on small disks under load and faults, with 40 days in an hour. Writes a plot to endurance/.
+endurance: $(if $(BINARY),,release) ## Options: BINARY=path, ARGS="--days 20 --rate 300"
+	venv=$$(setup/python) && STATOR_BINARY=$(abspath $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator)) \
+		PYTHONPATH=tests:tests/python $$venv/bin/python -m endurance $(ARGS)
 
 # The first seed defaults to one that no earlier soak used. Keeping freed memory between runs saves 10% of the time.
 soak: FIRST ?= $(shell date +%s)000
