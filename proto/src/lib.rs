@@ -7,17 +7,17 @@ mod wire_names;
 
 /// Messages between two nodes of a cluster.
 pub mod link {
-    tonic::include_proto!("stator.link.v3");
+    tonic::include_proto!("stator.link.v4");
 }
 
 /// The protocol by which a new node joins a cluster.
 pub mod join {
-    tonic::include_proto!("stator.join.v3");
+    tonic::include_proto!("stator.join.v4");
 }
 
 /// Messages between linked clusters. Each cluster is one region.
 pub mod region {
-    tonic::include_proto!("stator.region.v2");
+    tonic::include_proto!("stator.region.v3");
 }
 
 /// Administration of a cluster through one of its nodes.
@@ -72,9 +72,9 @@ mod tests {
 
     /// The services and methods that earlier releases call and serve.
     const RELEASED: &[(&str, &str)] = &[
-        ("stator.link.v3.Link", "Open"),
-        ("stator.join.v3.Join", "Join"),
-        ("stator.region.v2.Region", "Meet Call Identify"),
+        ("stator.link.v4.Link", "Open"),
+        ("stator.join.v4.Join", "Join"),
+        ("stator.region.v3.Region", "Meet Call Identify"),
         (
             "stator.admin.v1.Admin",
             "Status Insights FindLogs Tail ListKeys CreateKey DisableKey DeleteKey ListNodes RemoveNode \

@@ -17,12 +17,15 @@ use tonic::{
 
 /// The services that pre-release builds call. Their records have the same version numbers as ours but other encodings,
 /// so they must never be decoded.
-const PRE_RELEASE_SERVICES: [&str; 5] = [
+const PRE_RELEASE_SERVICES: [&str; 8] = [
     "stator.link.v1.Link",
     "stator.link.v2.Link",
+    "stator.link.v3.Link",
     "stator.join.v1.Join",
     "stator.join.v2.Join",
+    "stator.join.v3.Join",
     "stator.region.v1.Region",
+    "stator.region.v2.Region",
 ];
 
 #[derive(Clone)]
