@@ -187,7 +187,7 @@ tests:
   - name: a stream grows towards its quota
     interval: 1m
     input_series:
-      - {series: 'stator_streams_retained_bytes_max{job="stator", cluster="c", instance="1"}', values: 70+1x30}
+      - {series: 'stator_streams_projected_bytes{job="stator", cluster="c", instance="1"}', values: 90+1x30}
       - {series: 'stator_streams_quota_bytes{job="stator", cluster="c", instance="1"}', values: 100x30}
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})

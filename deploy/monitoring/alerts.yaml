@@ -91,15 +91,15 @@ groups:
           summary: "The copy of the archive of cluster {{ $labels.cluster }} is late or failing; run stator status"
           runbook: docs/operations/runbook.md#statorarchivecopylate
 
-      # Records are retained for a day, so a partition at its quota rejects writes for hours.
+      # Records are retained for a day, so a node at its quota throttles writes for hours.
       - alert: StatorStreamNearQuota
         expr: |
-          max by (cluster) (stator_streams_retained_bytes_max / stator_streams_quota_bytes) >= 0.8
+          max by (cluster) (stator_streams_projected_bytes / stator_streams_quota_bytes) >= 1
         for: 5m
         labels:
           severity: page
         annotations:
-          summary: "A stream in cluster {{ $labels.cluster }} is at {{ $value | humanizePercentage }} of its quota"
+          summary: "A node in cluster {{ $labels.cluster }} has reached its stream quota, or will within 12 hours"
           runbook: docs/operations/runbook.md#statorstreamnearquota
 
       # Clients are refused from 90% of the quota on.

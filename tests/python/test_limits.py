@@ -17,8 +17,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 import cluster as clusters
-from cluster import DEGRADED, wait_until
-from test_backup_commands import stator
+from cluster import wait_until
 from test_streams import streams_client
 from test_triggers import create_table
 
@@ -129,32 +128,6 @@ def test_follower_applies_a_committed_backlog_of_2_gb_within_memory_limit(tmp_pa
     finally:
         cluster.kill()
         shutil.rmtree(tmp_path)
-
-
-def test_full_stream_throttles_writes_and_makes_status_degraded(tmp_path):
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--stream-quota", "4MiB"))
-    try:
-        client, (node,) = cluster.client(attempts_max=1), cluster.nodes
-
-        def overwrite(table, view):
-            create_table(client, table, StreamSpecification={"StreamEnabled": True, "StreamViewType": view})
-            for version in range(10):
-                client.put_item(TableName=table, Item=KEYS[0] | {"text": {"S": f"{version}{TEXT}"}})
-
-        overwrite("keys", "KEYS_ONLY")
-        assert 0 < node.ask("status")["streams"]["bytes"] < 1_000
-        with pytest.raises(ClientError, match="ThrottlingException.*quota"):
-            overwrite("images", "NEW_AND_OLD_IMAGES")
-        status = stator(node, "status", exits=DEGRADED)
-        assert status.startswith("DEGRADED: the stream of table images has reached its quota")
-        assert "of its quota of 4 MiB" in status and " STREAM" in status
-        assert cluster.metric("stator_streams_quota_bytes") == 4 * MIB
-
-        client.delete_table(TableName="images")
-        wait_until(lambda: node.ask("status")["streams"]["deleted_tables_bytes"] >= 4 * MIB, description="the deletion")
-        assert "of it for deleted tables" in stator(node, "status")
-    finally:
-        cluster.kill()
 
 
 def test_excess_streams_of_deleted_tables_are_evicted_empty_ones_first(tmp_path):

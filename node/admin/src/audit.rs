@@ -86,6 +86,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             let consistency = call.consistency.map(|_| call.consistency().as_str_name());
             json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
         }),
+        "DropStreams" => of(body, |call: calls::DropStreamsRequest| json!({ "tableName": call.table })),
         "SplitTable" => of(body, split_table),
         "MergeTable" => of(body, merge_table),
         "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),

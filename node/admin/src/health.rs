@@ -7,20 +7,18 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Administration, NODE_DOWN_TIMEOUT, work};
+use super::{Administration, NODE_DOWN_TIMEOUT, streams, work};
 use prost::Message;
-use stator_admin_common::Size;
 use stator_backup_service::admin::health::own_failure;
-use stator_catalog::{AcceleratorView, Catalog, ReplicaStatus, cluster::format_nodes, resize::Resizes};
+use stator_catalog::{AcceleratorView, Catalog, ReplicaStatus, cluster::format_nodes};
 use stator_cluster::{
-    NoMajority,
-    health::{self, STREAM_QUOTA_WARN_PERCENT},
+    NoMajority, health,
     progress::{WorkKind, WorkReport},
+    stream_quota,
 };
 use stator_environment::Environment;
-use stator_item::{NodeId, PartitionId, TableId};
-use stator_partition::streams::stream_bytes;
-use stator_proto::admin::{MappingLag, NodeEncryption, NodeHealth, Streams};
+use stator_item::NodeId;
+use stator_proto::admin::{MappingLag, NodeEncryption, NodeHealth};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
@@ -108,10 +106,7 @@ impl ArchiveTests {
 async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     let (catalog, alive) = (admin.node.catalog(), admin.node.alive());
     let unresponsive = admin.node.last_seen_ago().into_iter().filter(|(node, _)| !alive.contains(node));
-    let streams = admin.node.replicas().into_iter().filter_map(|replica| {
-        let bytes = replica.applied(stream_bytes).filter(|bytes| *bytes > 0)?;
-        Some((replica.description().id.0, bytes))
-    });
+    let stream_bytes = stream_quota::bytes_by_partition(&admin.node).into_iter().map(|(id, bytes)| (id.0, bytes));
     let without_majority = NoMajority::seen_by(&admin.node).unwrap_or_default().groups;
     NodeHealth {
         warnings: [own_warnings(admin), admin.links.replica_warnings(&catalog)].concat(),
@@ -120,8 +115,8 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         unreachable_regions: admin.links.unreachable().into_iter().collect(),
         unresponsive_nodes_ms: unresponsive.map(|(node, ago)| (node.0, ago.as_millis() as u64)).collect(),
         without_majority: without_majority.iter().map(|group| group.0).collect(),
-        stream_bytes: streams.collect(),
-        stream_quota_bytes: health::stream_quota_bytes(&admin.node),
+        stream_bytes: stream_bytes.collect(),
+        stream_quota_bytes: stream_quota::usage(&admin.node).quota_bytes,
         work: work::encode(&admin.node.progress.reports()),
         queued_invocations: admin.runner.queued_invocations() as u64,
         mapping_lags: stator_lambda_service::admin::own_mapping_lags(&admin.node),
@@ -143,6 +138,7 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
         warnings
             .push(format!("the audit log of node {node} is not being written: check the node's disk and server log"));
     }
+    warnings.extend(streams::quota_warning(node, &stream_quota::usage(&admin.node), &admin.node.catalog()));
     let refusal = admin.runner.known_sandbox_error().map(|refusal| refusal.to_string());
     warnings.extend(refusal.map(|text| text.replacen("this node", &format!("node {node}"), 1)));
     warnings
@@ -195,7 +191,7 @@ impl ClusterHealth {
             .collect()
     }
 
-    /// Returns the warnings of all nodes, except those about the archive and streams. `alive` is the set of nodes that
+    /// Returns the warnings of all nodes, except those about the archive. `alive` is the set of nodes that
     /// respond to this node.
     pub fn warnings(&self, alive: &BTreeSet<NodeId>) -> Vec<String> {
         let mut warnings: Vec<String> = self.reports.values().flat_map(|report| report.warnings.clone()).collect();
@@ -266,59 +262,8 @@ impl ClusterHealth {
         work::idle_kinds(self.reports.values().map(|report| report.work.as_slice()))
     }
 
-    /// Returns the sizes of all streams, counting one replica of each partition.
-    pub fn streams(&self, catalog: &Catalog) -> StreamSizes {
-        let mut partitions: BTreeMap<u64, u64> = BTreeMap::new();
-        for (partition, bytes) in self.reports.values().flat_map(|report| &report.stream_bytes) {
-            let largest = partitions.entry(*partition).or_default();
-            *largest = (*largest).max(*bytes);
-        }
-        // Use the lowest stream size quota of all storage nodes, because any of them may become a partition's leader.
-        let storing = self.reports.iter().filter(|(node, _)| AcceleratorView(catalog).is_storage_node(**node));
-        let quota_bytes = storing.map(|(_, report)| report.stream_quota_bytes).min().unwrap_or(0);
-        let mut sizes = StreamSizes { all: Streams { quota_bytes, ..Streams::default() }, ..StreamSizes::default() };
-        for (partition, bytes) in partitions {
-            sizes.all.bytes += bytes;
-            let table = catalog.partition(PartitionId(partition)).and_then(|one| catalog.table_by_id(one.table));
-            let Some(table) = table else {
-                sizes.all.deleted_tables_bytes += bytes;
-                continue;
-            };
-            *sizes.by_table.entry(table.id).or_default() += bytes;
-            // The stream size quota throttles writes only to a table whose stream is enabled, and a retired partition
-            // takes no writes.
-            if table.stream().is_none() || Resizes(catalog).is_retired(PartitionId(partition)) {
-                continue;
-            }
-            sizes.all.max_partition_bytes = sizes.all.max_partition_bytes.max(bytes);
-            if bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
-                let max_bytes = sizes.near_quota.entry(table.name.clone()).or_default();
-                *max_bytes = (*max_bytes).max(bytes);
-            }
-        }
-        sizes
-    }
-}
-
-#[derive(Default)]
-pub(super) struct StreamSizes {
-    pub all: Streams,
-    pub by_table: BTreeMap<TableId, u64>,
-    /// For each table near its stream quota, by name: the stream size of its fullest partition, in bytes.
-    near_quota: BTreeMap<String, u64>,
-}
-
-impl StreamSizes {
-    pub fn warnings(&self) -> Vec<String> {
-        let quota = Size(self.all.quota_bytes);
-        let warning = |(table, bytes): (&String, &u64)| {
-            let state = if *bytes >= quota.0 { "has reached its quota" } else { "is near its quota" };
-            format!(
-                "the stream of table {table} {state}: writes are throttled while a partition holds {quota} of records. \
-                 Raise --stream-quota; see docs/operations/runbook.md#statorstreamnearquota"
-            )
-        };
-        self.near_quota.iter().map(warning).collect()
+    pub fn streams(&self, catalog: &Catalog) -> streams::StreamSizes {
+        streams::StreamSizes::of(&self.reports, catalog)
     }
 }
 

@@ -24,6 +24,7 @@ mod remote;
 mod resize;
 mod socket;
 mod status;
+mod streams;
 mod token;
 mod unrestricted;
 mod verdict;
@@ -65,13 +66,13 @@ use stator_proto::admin::{
     AccelerateTableReply, AccelerateTableRequest, AddRegionReply, AddRegionRequest, ClearAttributeListsReply,
     ClearAttributeListsRequest, CreateKeyReply, CreateKeyRequest, DeleteKeyReply, DeleteKeyRequest, DescribeCaReply,
     DescribeCaRequest, Digest, DigestsReply, DigestsRequest, DisableKeyReply, DisableKeyRequest, DiscoverReply,
-    DiscoverRequest, FindLogsReply, FindLogsRequest, HoldNodesReply, HoldNodesRequest, InsightsReply, InsightsRequest,
-    JoinSecretReply, JoinSecretRequest, ListConflictsReply, ListConflictsRequest, ListJoinSecretsReply,
-    ListJoinSecretsRequest, ListKeysReply, ListKeysRequest, ListNodesReply, ListNodesRequest, ListRegionsReply,
-    ListRegionsRequest, ListTablesReply, ListTablesRequest, MergeTableRequest, ReadExportRequest, RegionSecretReply,
-    RegionSecretRequest, RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest,
-    RevokeJoinSecretReply, RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, SplitTableRequest,
-    StartExportReply, StartExportRequest, StatusReply, StatusRequest, TailRequest, admin_server,
+    DiscoverRequest, DropStreamsReply, DropStreamsRequest, FindLogsReply, FindLogsRequest, HoldNodesReply,
+    HoldNodesRequest, InsightsReply, InsightsRequest, JoinSecretReply, JoinSecretRequest, ListConflictsReply,
+    ListConflictsRequest, ListJoinSecretsReply, ListJoinSecretsRequest, ListKeysReply, ListKeysRequest, ListNodesReply,
+    ListNodesRequest, ListRegionsReply, ListRegionsRequest, ListTablesReply, ListTablesRequest, MergeTableRequest,
+    ReadExportRequest, RegionSecretReply, RegionSecretRequest, RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply,
+    RemoveRegionRequest, RevokeJoinSecretReply, RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest,
+    SplitTableRequest, StartExportReply, StartExportRequest, StatusReply, StatusRequest, TailRequest, admin_server,
 };
 use stator_storage::RocksRows;
 use std::{
@@ -131,10 +132,10 @@ impl Administration {
     async fn change(&self, change: Change) -> Result<(), Status> {
         change_catalog(&self.node, change).await
     }
+}
 
-    async fn open_tail(&self, request: TailRequest) -> Result<tail::TailSession, Status> {
-        tail::TailSession::open(&self.node, &self.tails, request, self.stopping.clone()).await
-    }
+async fn open_tail(admin: &Administration, request: TailRequest) -> Result<tail::TailSession, Status> {
+    tail::TailSession::open(&admin.node, &admin.tails, request, admin.stopping.clone()).await
 }
 
 #[tonic::async_trait]
@@ -154,7 +155,7 @@ impl admin_server::Admin for Administration {
     type TailStream = tail::TailReplies;
 
     async fn tail(&self, request: Request<TailRequest>) -> RpcResult<tail::TailReplies> {
-        self.open_tail(request.into_inner()).await.map(|session| Response::new(session.replies()))
+        open_tail(self, request.into_inner()).await.map(|session| Response::new(session.replies()))
     }
 
     async fn start_export(&self, request: Request<StartExportRequest>) -> RpcResult<StartExportReply> {
@@ -254,6 +255,10 @@ impl admin_server::Admin for Administration {
         _request: Request<ClearAttributeListsRequest>,
     ) -> RpcResult<ClearAttributeListsReply> {
         dax::clear_attribute_lists(&self.node).await.map(Response::new)
+    }
+
+    async fn drop_streams(&self, request: Request<DropStreamsRequest>) -> RpcResult<DropStreamsReply> {
+        streams::drop_streams(&self.node, &request.into_inner().table).await.map(Response::new)
     }
 
     type SplitTableStream = resize::Replies;

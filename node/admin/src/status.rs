@@ -111,7 +111,6 @@ impl Administration {
                 region_warnings,
                 archive_warnings,
                 node_health.warnings(&answering),
-                streams.warnings(),
                 self.warnings(&catalog),
                 work::warnings(&unfinished),
             ]

@@ -72,7 +72,7 @@ pub struct TableSettings {
     pub partitions: Option<u64>,
     pub tables_max: Option<u64>,
     pub throttling: stator_replica::Throttling,
-    pub stream_quota: Size,
+    pub stream_quota: Option<Size>,
     pub ttl_changes: TtlChanges,
 }
 
@@ -104,7 +104,9 @@ impl NodeSettings {
         settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
         settings.replica.read_threads_max = read_threads_max();
-        settings.replica.stream_quota_bytes = self.tables.stream_quota.0;
+        let half_of_disk = || Some(crate::resources::disk_space(&self.data)?.total_bytes / 2);
+        let stream_quota = self.tables.stream_quota.map(|quota| quota.0).or_else(half_of_disk);
+        settings.cluster.stream_quota_bytes = stream_quota.unwrap_or(settings.cluster.stream_quota_bytes);
         settings.replica.throttling = self.tables.throttling;
         time_scale::shorten_jobs(&mut settings, self.time_scale());
         settings

@@ -24,6 +24,7 @@ pub(crate) fn probe(data: Option<PathBuf>) -> ResourceProbe {
             millicores: Some((1_000.0 * cores) as u32),
             cpu_percent: Some((100.0 * used / cores).clamp(0.0, 100.0) as u8),
             disk: data.as_deref().and_then(disk_space),
+            ..Resources::default()
         }
     })
 }

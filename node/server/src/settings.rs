@@ -276,10 +276,11 @@ pub struct Capacity {
     /// nodes
     #[arg(long, env = "STATOR_THROTTLING", default_value = "count", help_heading = "Capacity")]
     pub throttling: Throttling,
-    /// Size of stream records a partition may hold before its writes are throttled; use the same value on all nodes
-    #[arg(long, env = "STATOR_STREAM_QUOTA", default_value = "16GiB", value_name = "SIZE", help_heading = "Capacity")]
+    /// Disk space for the stream records on this node, at which the tables with the largest streams are throttled
+    /// [default: half of the disk]
+    #[arg(long, env = "STATOR_STREAM_QUOTA", value_name = "SIZE", help_heading = "Capacity")]
     #[arg(value_parser = values::quota)]
-    pub stream_quota: Size,
+    pub stream_quota: Option<Size>,
 }
 
 /// Settings for item expiry (time to live).

@@ -62,7 +62,7 @@ pub(super) async fn tail(
     request: TailRequest,
     rights: Rights<'_>,
 ) -> Result<Vec<TailReply>, ApiError> {
-    let session = admin.open_tail(request).await.map_err(status_to_api_error)?;
+    let session = crate::open_tail(admin, request).await.map_err(status_to_api_error)?;
     let (catalog, position) = (admin.node.catalog(), session.tail.position());
     let (table, _) = catalog.stream_of(position.table, position.stream, 0).ok_or_else(ApiError::no_such_table)?;
     // Authorize the call again, because a resume token identifies its table by id and not by the name in the request.

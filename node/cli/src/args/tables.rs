@@ -26,6 +26,11 @@ pub enum TablesCommand {
     /// Delete the attribute name lists that DAX clients have defined, to free their quota. Items are not changed.
     /// Restart all DAX clients afterwards
     ClearAttributeLists,
+    /// Drop the stream records of a deleted table now, instead of 24 hours after its deletion
+    DropStreams {
+        /// The name that the table had
+        table: String,
+    },
     /// Split partitions in the middle, and wait until that is done. Without options, splits the partition with the
     /// widest range of key hashes
     Split(SplitArgs),

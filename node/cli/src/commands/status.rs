@@ -169,13 +169,13 @@ fn archive(archive_info: Option<&ArchiveLocation>) -> String {
     }
 }
 
-fn streams(Streams { bytes, deleted_tables_bytes, max_partition_bytes, quota_bytes }: Streams) -> String {
+fn streams(Streams { bytes, deleted_tables_bytes, max_node_bytes, quota_bytes }: Streams) -> String {
     let deleted = match deleted_tables_bytes {
         0 => String::new(),
         deleted => format!(", {} of it for deleted tables", Size(deleted)),
     };
-    let (bytes, largest, quota) = (Size(bytes), Size(max_partition_bytes), Size(quota_bytes));
-    format!("streams: {bytes}{deleted}; the fullest partition has {largest} of its quota of {quota}")
+    let (bytes, largest, quota) = (Size(bytes), Size(max_node_bytes), Size(quota_bytes));
+    format!("streams: {bytes} on disk{deleted}; the fullest node has {largest} of its quota of {quota}")
 }
 
 /// Prints the list of tables. It has a lag column for each background task that reads the change log of any table, and
@@ -293,9 +293,9 @@ fn as_json(status: &StatusReply) -> Value {
     })
 }
 
-fn streams_as_json(Streams { bytes, deleted_tables_bytes, max_partition_bytes, quota_bytes }: Streams) -> Value {
+fn streams_as_json(Streams { bytes, deleted_tables_bytes, max_node_bytes, quota_bytes }: Streams) -> Value {
     json!({
-        "bytes": bytes, "deleted_tables_bytes": deleted_tables_bytes, "max_partition_bytes": max_partition_bytes,
+        "bytes": bytes, "deleted_tables_bytes": deleted_tables_bytes, "max_node_bytes": max_node_bytes,
         "quota_bytes": quota_bytes,
     })
 }

@@ -1,5 +1,5 @@
 //! `stator tables`: splits and merges a table's partitions, and shows and changes its settings for the in-memory read
-//! cache (accelerator).
+//! cache (accelerator). Also drops the streams of deleted tables.
 
 use super::connection::{call_failed, change_failed, connect};
 use crate::{
@@ -11,8 +11,9 @@ use crate::{
 };
 use serde_json::json;
 use stator_proto::admin::{
-    AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, ListTablesRequest,
-    MergeTableRequest, PartitionKey, ResizeProgress, SplitTableRequest, merge_table_request, split_table_request,
+    AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, DropStreamsRequest,
+    ListTablesRequest, MergeTableRequest, PartitionKey, ResizeProgress, SplitTableRequest, merge_table_request,
+    split_table_request,
 };
 use stator_server::error::ServerError;
 use tonic::{Response, Status, Streaming};
@@ -38,6 +39,10 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
                 true => "The attribute lists are deleted. Restart all DAX clients now: they still use the old ones.",
                 false => "There are no attribute lists.",
             });
+        }
+        TablesCommand::DropStreams { table } => {
+            admin.drop_streams(DropStreamsRequest { table: table.clone() }).await.map_err(change_failed)?;
+            output::line(&format!("The streams of the deleted table {table} are dropped."));
         }
         TablesCommand::Split(arguments) => print_progress(admin.split_table(split_request(arguments)).await).await?,
         TablesCommand::Merge(arguments) => print_progress(admin.merge_table(merge_request(arguments)).await).await?,

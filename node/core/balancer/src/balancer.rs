@@ -173,7 +173,7 @@ impl Balancer {
         view.leaders = led.collect();
         for (id, reported) in self.reported.values().flat_map(|reported| &reported.led) {
             let stats = view.partitions.entry(*id).or_default();
-            (stats.bytes, stats.size_cut) = (reported.bytes, reported.size_cut);
+            (stats.bytes, stats.log, stats.size_cut) = (reported.bytes, reported.log, reported.size_cut);
             if is_measurement {
                 add_measurement(stats, reported);
             }
@@ -190,7 +190,10 @@ impl Balancer {
         });
         // Successors inherit their predecessor's load until it is measured, or their nodes would seem to be idle.
         for id in Resizes(catalog).all_retired() {
-            let Some(Load { reads, writes }) = view.partitions.remove(&id).map(|stats| stats.load) else { continue };
+            let Some(retired) = view.partitions.get_mut(&id) else { continue };
+            let PartitionStats { load: Load { reads, writes }, log, next_leader, cooldown, .. } = *retired;
+            // The last report may still include the items, which belong to the successors now.
+            *retired = PartitionStats { bytes: log.bytes, log, next_leader, cooldown, ..PartitionStats::default() };
             let successors = Resizes(catalog).successors(id);
             for successor in successors {
                 let (stats, share) = (view.partitions.entry(*successor).or_default(), 1.0 / successors.len() as f64);

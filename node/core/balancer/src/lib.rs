@@ -19,6 +19,7 @@ mod resize;
 mod round;
 mod settings;
 pub mod status;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod view;

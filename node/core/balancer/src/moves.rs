@@ -1,6 +1,6 @@
 //! The balancer's proposals, and the order of the rules that make them.
 
-use crate::{Mode, leaders, repair, replicas, resize, round::Round};
+use crate::{Mode, leaders, repair, replicas, resize, round::Round, streams};
 use stator_catalog::MembershipProposal;
 use stator_item::{NodeId, PartitionId, Token};
 
@@ -67,7 +67,7 @@ pub struct Exchange {
 pub enum Reason {
     /// Two replicas share a zone, although another zone has a node for one of them.
     Zone,
-    /// A disk is nearly full.
+    /// A disk or a node's stream quota is nearly full.
     Disk,
     /// The load is uneven, or a partition is hot.
     Load,
@@ -89,6 +89,7 @@ pub(crate) fn moves(mut round: Round<'_>, mode: Mode) -> Vec<Move> {
     if mode >= Mode::Moves {
         replicas::separate_zones(&mut round);
         replicas::relieve_disks(&mut round);
+        streams::relieve_quotas(&mut round);
         if mode == Mode::All {
             resize::split(&mut round);
         }

@@ -31,7 +31,12 @@ fn sender(round: &Round<'_>, group: &Group<'_>, from: NodeId) -> Option<NodeId> 
 
 /// Returns whether the group's replica on `from` can start to move now.
 pub(crate) fn can_leave(round: &Round<'_>, group: &Group<'_>, from: NodeId) -> bool {
-    round.is_available(group)
+    !group.is_retired && can_make_room(round, group, from)
+}
+
+/// Like [`can_leave`], for a node that runs out of space. Then a retired partition moves too.
+pub(crate) fn can_make_room(round: &Round<'_>, group: &Group<'_>, from: NodeId) -> bool {
+    round.is_movable(group)
         && group.stats.next_leader.is_none()
         && sender(round, group, from).is_some_and(|sender| round.has_slots(round.nodes[sender].slots_out, group))
 }
@@ -42,6 +47,7 @@ pub(crate) fn can_receive(round: &Round<'_>, group: &Group<'_>, from: NodeId, to
     node.is_healthy
         && round.has_slots(node.slots_in, group)
         && !node.is_disk_above(DISK_TARGET_MAX, group.stats.bytes)
+        && node.streams.has_room_for(group)
         && !group.is_on(to)
         && compare_zones(round, group, from, to).is_le()
 }
@@ -107,7 +113,7 @@ pub(crate) fn relieve_disks(round: &mut Round<'_>) {
             if !is_full(round, from) || group.stats.bytes == 0 {
                 break;
             }
-            if can_leave(round, &group, from)
+            if can_make_room(round, &group, from)
                 && let Some(to) = targets.iter().find(|to| can_receive(round, &group, from, **to))
             {
                 exchange(round, at, (from, *to), Reason::Disk);

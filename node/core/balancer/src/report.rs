@@ -13,7 +13,7 @@ pub struct LoadRequest {
     pub after: Option<u64>,
     /// Whether to measure sizes and load. Otherwise only changes of leadership are reported.
     pub measure: bool,
-    /// The size above which a partition needs a [`PartitionLoad::size_cut`].
+    /// The size without the change log above which a partition needs a [`PartitionLoad::size_cut`].
     pub split_bytes: u64,
 }
 
@@ -41,6 +41,8 @@ pub struct Resources {
     pub cpu_percent: Option<u8>,
     /// The file system of the data directory.
     pub disk: Option<DiskSpace>,
+    /// The disk space that the stream records of all the node's replicas may take.
+    pub stream_quota_bytes: Option<u64>,
 }
 
 /// The free and total space of a file system.
@@ -55,8 +57,10 @@ pub struct DiskSpace {
 /// A partition's size and load, as measured by its leader.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PartitionLoad {
-    /// The size of the items and their local index entries.
+    /// The size of everything that a replica stores: items, index entries, messages, tombstones and the change log.
     pub bytes: u64,
+    /// The change log's part of `bytes`.
+    pub log: LogLoad,
     /// The load between the last two measurements. `None` unless the node led the partition at both.
     pub rates: Option<Rates>,
     /// Whether the throughput limit of a single partition has throttled a request in that time.
@@ -67,6 +71,17 @@ pub struct PartitionLoad {
     pub load_cut: Option<Token>,
     /// The partition key that gets more than half of the requests.
     pub dominant_key: Option<DominantKey>,
+}
+
+/// The disk space that a partition's change log takes, after compression.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct LogLoad {
+    /// All retained records, including those that only wait for an index, a region or the archive.
+    pub bytes: u64,
+    /// The records of streams.
+    pub stream_bytes: u64,
+    /// The bytes per second by which `stream_bytes` grew between the last two measurements.
+    pub stream_growth: u64,
 }
 
 /// A partition key that gets more than half of its partition's requests.

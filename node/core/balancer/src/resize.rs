@@ -4,6 +4,7 @@ use crate::{
     Move, Reason,
     replicas::{can_leave, can_receive, exchange},
     round::{BAND, Band, Group, Measure, Round},
+    streams,
 };
 use stator_catalog::{Billing, Throughput, partitions_needed, placement::requested_throughput, resize::Resizes};
 use stator_item::{NodeId, PartitionId, TableId};
@@ -91,7 +92,10 @@ pub(crate) fn split(round: &mut Round<'_>) {
         |group: &Group<'_>| group.nodes().all(|node| round.nodes[node].groups.len() < LOAD_SPLIT_REPLICAS_MAX);
     let mut due = Vec::new();
     for (at, group @ Group { stats, .. }) in round.groups.iter().enumerate() {
-        if let Some(cut) = stats.size_cut.filter(|_| stats.bytes > round.settings.split_bytes) {
+        let item_bytes = stats.bytes.saturating_sub(stats.log.bytes);
+        if let Some(cut) = stats.size_cut.filter(|_| item_bytes > round.settings.split_bytes) {
+            due.push((Reason::Size, stats.bytes, at, cut));
+        } else if let Some(cut) = stats.load_cut.filter(|_| streams::is_outgrowing(round, group)) {
             due.push((Reason::Size, stats.bytes, at, cut));
         } else if let Some(cut) = stats.load_cut
             && has_lasted(round, stats.hot_since, round.settings.split_after())

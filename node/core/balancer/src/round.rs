@@ -3,6 +3,7 @@
 
 use crate::{
     Move, Settings,
+    streams::StreamSpace,
     view::{ClusterView, PartitionStats},
 };
 use stator_catalog::{
@@ -53,6 +54,7 @@ pub(crate) struct Node {
     pub capacities: [f64; 3],
     /// The used and the total bytes of the disk.
     disk: Option<(f64, f64)>,
+    pub streams: StreamSpace,
     pub slots_in: u32,
     pub slots_out: u32,
     /// The leaderships that the node gives away in this round.
@@ -110,6 +112,7 @@ impl Nodes {
             let node = &mut nodes[id];
             node.is_usable = !view.presumed_lost.contains(&id);
             node.is_healthy = node.is_usable && node.is_alive && !view.impaired.contains(&id);
+            node.streams.quota_bytes = resources(id).stream_quota_bytes;
             node.disk = resources(id)
                 .disk
                 .map(|disk| (disk.total_bytes.saturating_sub(disk.free_bytes) as f64, disk.total_bytes as f64));
@@ -185,7 +188,7 @@ impl Group<'_> {
         self.description.id
     }
 
-    /// Returns whether the group is only repaired, and not balanced or resized.
+    /// Returns whether the group is neither balanced nor resized.
     pub fn is_exempt(&self) -> bool {
         self.is_retired || self.is_loading
     }
@@ -201,8 +204,8 @@ impl Group<'_> {
     /// Returns the amount of each [`Measure`] that the group's replica on `node` accounts for.
     pub fn amounts_on(&self, node: NodeId) -> [f64; 3] {
         if self.is_retired {
-            // It will soon be deleted, so no other replica should make room for it.
-            return [0.0; 3];
+            // Only its change log is left, which a stream keeps for a day.
+            return [0.0, self.stats.bytes as f64, 0.0];
         }
         let load = self.stats.load;
         [if self.leader == Some(node) { load.of_leader() } else { load.of_replica() }, self.stats.bytes as f64, 1.0]
@@ -292,6 +295,7 @@ impl<'a> Round<'a> {
             let node = &mut self.nodes[member.node];
             node.groups.push(self.groups.len());
             node.is_resizing |= is_resizing;
+            node.streams.used_bytes += stats.log.stream_bytes;
             node.amounts.iter_mut().zip(group.amounts_on(member.node)).for_each(|(sum, amount)| *sum += amount);
         }
         // A group without a live majority sends no snapshot, so its plan must not keep other repairs waiting.
@@ -319,7 +323,12 @@ impl<'a> Round<'a> {
 
     /// Returns whether the optional rules may change the group.
     pub fn is_available(&self, group: &Group<'_>) -> bool {
-        let is_blocked = group.is_changing || group.is_deleting || group.is_exempt();
+        !group.is_retired && self.is_movable(group)
+    }
+
+    /// Returns whether the group's replicas may move off a node that runs out of space.
+    pub fn is_movable(&self, group: &Group<'_>) -> bool {
+        let is_blocked = group.is_changing || group.is_deleting || group.is_loading;
         !is_blocked && group.is_complete && group.leader.is_some() && group.stats.cooldown.retry <= self.view.now
     }
 
@@ -365,11 +374,14 @@ impl<'a> Round<'a> {
     /// Accounts for a new replica on `to`, which gets its snapshot from `sender` and adds `amounts`.
     pub fn add_replica(&mut self, group: &Group<'_>, sender: Option<NodeId>, to: NodeId, amounts: [f64; 3]) {
         self.reserve_snapshot(group, sender, to);
+        self.nodes[to].streams.used_bytes += group.stats.log.stream_bytes;
         self.nodes[to].amounts.iter_mut().zip(amounts).for_each(|(sum, amount)| *sum += amount);
     }
 
     pub fn remove_replica(&mut self, group: &Group<'_>, from: NodeId) {
         self.nodes[from].use_disk(-(group.stats.bytes as f64));
+        let streams = &mut self.nodes[from].streams;
+        streams.used_bytes = streams.used_bytes.saturating_sub(group.stats.log.stream_bytes);
         self.nodes[from].amounts.iter_mut().zip(group.amounts_on(from)).for_each(|(sum, amount)| *sum -= amount);
     }
 

@@ -73,6 +73,12 @@ impl Settings {
         self.interval.saturating_mul(12)
     }
 
+    /// Returns the size of a partition's stream records above which it splits. It is higher than the limit for items,
+    /// because the records expire, and each split leaves a retired partition behind for a day.
+    pub(crate) fn split_stream_bytes(&self) -> u64 {
+        self.split_bytes.max(1 << 20).saturating_mul(4)
+    }
+
     /// Returns the size below which two partitions together may merge.
     pub(crate) fn merge_bytes(&self) -> u64 {
         self.split_bytes / 4

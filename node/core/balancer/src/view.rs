@@ -1,6 +1,6 @@
 //! The state of the cluster that the rules read, besides the catalog.
 
-use crate::report::{DominantKey, Load, Resources};
+use crate::report::{DominantKey, Load, LogLoad, Resources};
 use stator_item::{NodeId, PartitionId, Token};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,9 @@ pub(crate) struct ClusterView {
 /// The measurements and recent history of one partition.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionStats {
+    /// Everything that a replica stores, including `log`.
     pub bytes: u64,
+    pub log: LogLoad,
     pub load: Load,
     /// The number of measurements in `load`, up to the length of the average.
     pub measurements: u32,

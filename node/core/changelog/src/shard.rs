@@ -108,6 +108,18 @@ impl Lineage {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
+    /// Returns each shard that has records in the change log, with the first and the last of them. `last_change` is the
+    /// end of the log.
+    pub fn local_shards(
+        &self,
+        last_change: SequenceNumber,
+    ) -> impl Iterator<Item = (&Shard, SequenceNumber, SequenceNumber)> {
+        self.shards.iter().filter_map(move |shard| {
+            let (first, last) = (shard.starting, shard.closed.map_or(last_change, |closed| closed.ending));
+            (first <= last).then_some((shard, first, last))
+        })
+    }
+
     /// Opens a shard without a parent.
     pub fn open(&mut self, id: ShardId, starting: SequenceNumber) -> Result<(), LineageError> {
         self.insert(Shard { id, parent: None, starting, closed: None })

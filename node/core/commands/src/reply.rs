@@ -200,7 +200,7 @@ pub enum Refusal {
     /// The items that the transaction writes or reads exceed 4 MB in total.
     #[error("the items in the transaction exceed 4 MB in total: split the transaction")]
     TransactionTooLarge,
-    /// The stream's records have reached their storage quota. The command was not executed.
+    /// The table has used up its share of a node's stream quota. The command was not executed.
     #[error("the stream has reached its storage quota, so the write was rejected")]
     StreamFull,
     /// The shard does not exist in this partition's stream, or no longer exists.

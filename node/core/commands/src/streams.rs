@@ -20,6 +20,21 @@ pub fn shard_tail(partition: PartitionId) -> u32 {
     partition.0 as u32
 }
 
+/// The records of a shard that are in a partition's change log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LocalShard {
+    /// The stream that the shard belongs to.
+    pub stream: StreamLabel,
+    /// The whole shard.
+    pub shard: Shard,
+    /// The first of the records.
+    pub first: SequenceNumber,
+    /// The last of the records.
+    pub last: SequenceNumber,
+    /// An estimate of the records' size before compression.
+    pub bytes: u64,
+}
+
 /// A read that lists a stream's shards in this partition, ordered by id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DescribeShards {

@@ -32,11 +32,6 @@ impl ChangeLog<'_> {
         self.size.bytes_after(record, self.written_bytes)
     }
 
-    /// Returns the size in bytes of the records from `first` to `last`. May overestimate by about 1 MiB at each end.
-    pub fn bytes_between(&self, first: SequenceNumber, last: SequenceNumber) -> u64 {
-        self.size.bytes_between(first, last, self.written_bytes)
-    }
-
     /// Estimates the size in bytes of the records after `record`, up to the log's `last` record. The estimate may be
     /// too low. It is 0 at the end of the log, and close to the true size if that is below 1 MiB.
     pub fn estimate_after(&self, record: SequenceNumber, last: SequenceNumber) -> u64 {

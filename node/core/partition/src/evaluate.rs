@@ -56,9 +56,9 @@ pub struct Base<'a> {
     pub overlay: &'a Overlay,
     /// The partition's applied rows.
     pub rows: &'a dyn ReadRow,
-    /// Writes are refused once the partition retains this many bytes for streams. Must be greater than zero. Only the
-    /// leader checks it, so nodes may use different values.
-    pub stream_quota_bytes: u64,
+    /// Whether the table has used up its share of the stream quota on one of the partition's nodes. Writes that would
+    /// add a stream record are then refused.
+    pub is_stream_full: bool,
     /// Maximum row size in bytes. Evaluation fails with [`ReadError::AboveLimit`] before it decodes a larger row.
     pub row_bytes_max: usize,
 }

@@ -20,6 +20,7 @@ pub mod codec;
 pub mod command;
 pub mod cursors;
 mod description;
+pub mod disk_usage;
 pub mod effects;
 pub mod evaluate;
 pub mod keys;

@@ -7,4 +7,6 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use state::{STREAM_BYTES_MAX, Streams, stream_bytes, stream_quota_used};
+pub use state::{Streams, local_shards};
+#[cfg(test)]
+pub(crate) use tests::{STREAM_BYTES_MAX, stream_bytes};

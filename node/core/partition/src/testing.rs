@@ -210,7 +210,7 @@ impl Leader {
             state: &self.replica.state,
             overlay: &self.overlay,
             rows,
-            stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
+            is_stream_full: crate::streams::stream_bytes(&self.replica.state) >= crate::streams::STREAM_BYTES_MAX,
             row_bytes_max: usize::MAX,
         };
         let regions_ms = self.replica.state.regions().next().and(self.ahead_ms).map(|ms| self.now_ms - ms);

@@ -2,6 +2,7 @@
 //! status comes back.
 
 mod reporter;
+pub(crate) mod sizes;
 
 pub use stator_balancer::{
     report::Resources,
@@ -30,6 +31,8 @@ pub(crate) struct BalanceState {
     probe: OnceLock<ResourceProbe>,
     last_report: tokio::sync::Mutex<reporter::LastReport>,
     status: Mutex<Option<Arc<BalancerStatus>>>,
+    pub sizes: Mutex<Arc<sizes::Sizes>>,
+    pub streams: crate::stream_quota::State,
 }
 
 /// Registers the source of this node's CPU and disk measurements. A second call has no effect. A node without a probe

@@ -13,8 +13,6 @@ use stator_environment::BoxFuture;
 use stator_item::NodeId;
 use std::{collections::BTreeMap, time::Duration};
 
-/// The health report warns when a partition's stream records reach this percentage of the quota.
-pub const STREAM_QUOTA_WARN_PERCENT: u64 = 80;
 /// Timeout of a health report request. It is longer than the time that the responding node may spend testing access to
 /// the backup archive.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,11 +42,6 @@ pub async fn gather(node: &Node, probe: bool) -> BTreeMap<NodeId, Option<Bytes>>
         (other, if let Some(Answer::Health(report)) = answer { report } else { None })
     };
     join_all(node.alive().into_iter().map(ask)).await.into_iter().collect()
-}
-
-/// Returns the size of a partition's stream records, in bytes, at which leaders on this node throttle writes.
-pub fn stream_quota_bytes(node: &Node) -> u64 {
-    node.host.deps.settings.stream_quota_bytes
 }
 
 pub(crate) async fn own_report(host: &Host, probe: bool) -> Option<Bytes> {

@@ -61,7 +61,8 @@ pub(crate) fn answer(host: &Host) -> Answer {
     let (catalog, accelerator) = (host.client.copy.catalog(), host.accelerators.own());
     let (revision, Reading { machine_ms: wall_ms, cluster_ms }) =
         (catalog.revision(), host.clock.read_for_comparison());
-    Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments: host.impairments.of(host.node) }
+    let (impairments, full_streams) = (host.impairments.of(host.node), host.balance.streams.full_on(host.node));
+    Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams }
 }
 
 /// Sends heartbeats to all other nodes and records when each one last responded.
@@ -179,7 +180,8 @@ impl Heartbeats {
         let reply =
             client.network.call(node, Service::Catalog, encode(&Message::Heartbeat), self.settings.dead_after).await;
         let answer = reply.ok().and_then(|bytes| decode(&bytes));
-        let Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments }) = answer else {
+        let Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams }) = answer
+        else {
             return;
         };
         let at = client.environment.clock.elapsed();
@@ -196,6 +198,7 @@ impl Heartbeats {
         }
         self.host.accelerators.record_address(node, accelerator);
         self.host.impairments.record(node, Some(impairments));
+        self.host.balance.streams.set_full_on(node, full_streams);
         self.update_cluster_time();
     }
 
@@ -226,6 +229,7 @@ impl Heartbeats {
     fn clear_reported_state(&self, node: NodeId) {
         self.host.accelerators.record_address(node, None);
         self.host.impairments.record(node, None);
+        self.host.balance.streams.set_full_on(node, BTreeSet::new());
     }
 
     /// Notifies the local Raft groups of dead nodes, because quiescent groups cannot detect a dead node themselves.

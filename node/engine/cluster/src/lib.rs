@@ -40,6 +40,7 @@ mod router;
 mod settings;
 mod snapshot_progress;
 mod start_ts_clock;
+pub mod stream_quota;
 mod tables;
 #[cfg(test)]
 mod testing;

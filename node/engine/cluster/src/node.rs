@@ -152,6 +152,7 @@ impl Node {
             tasks: Mutex::default(),
         });
         node.spawn_all(watcher);
+        node.run("stream quota", crate::stream_quota::Monitor::new(node.host.clone(), registry).run());
         before_wait(&node);
         node.register_start(start, bootstrap_identity).await?;
         node.heartbeats.compare_clocks().await;

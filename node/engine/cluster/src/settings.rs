@@ -32,6 +32,10 @@ pub struct Settings {
     /// Whether restores and imports write through the Raft log, as they do when too few nodes respond. The simulation
     /// sets this to test that path while all nodes are up.
     pub loads_through_log: bool,
+    /// The disk space in bytes that the stream records of all this node's replicas may take.
+    pub stream_quota_bytes: u64,
+    /// How often the node measures its replicas' change logs, and checks the stream quota.
+    pub measure_interval: Duration,
 }
 
 impl Default for Settings {
@@ -48,6 +52,8 @@ impl Default for Settings {
             membership_change_timeout: Duration::from_secs(60),
             forwarded_bytes_max: 128 << 20,
             loads_through_log: false,
+            stream_quota_bytes: 16 << 30,
+            measure_interval: Duration::from_secs(1),
         }
     }
 }

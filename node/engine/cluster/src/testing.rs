@@ -122,7 +122,14 @@ pub(crate) async fn submit(node: &Node, table: TableId, command: Command) -> Res
 
 pub(crate) fn heartbeat(wall_ms: u64, impairments: &[Impairment]) -> Answer {
     let impairments = impairments.iter().copied().collect();
-    Answer::Heartbeat { revision: 0, wall_ms, cluster_ms: None, accelerator: None, impairments }
+    Answer::Heartbeat {
+        revision: 0,
+        wall_ms,
+        cluster_ms: None,
+        accelerator: None,
+        impairments,
+        full_streams: [].into(),
+    }
 }
 
 impl TestCluster {

@@ -34,7 +34,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -241,6 +241,8 @@ pub(crate) struct Metering {
     /// map is bounded, because each of these transactions holds intents.
     prepared: Mutex<BTreeMap<TransactionId, Cost>>,
     pub load: LoadCounter,
+    /// Whether the table has used up its share of the stream quota on one of the partition's nodes.
+    pub is_stream_full: AtomicBool,
 }
 
 impl Metering {
@@ -253,6 +255,7 @@ impl Metering {
             rates_version: Mutex::default(),
             prepared: Mutex::default(),
             load: LoadCounter::default(),
+            is_stream_full: AtomicBool::new(false),
         }
     }
 

@@ -187,6 +187,12 @@ impl Replica {
         self.shared.metering.load.take_by_token(self.description().tokens)
     }
 
+    /// Sets whether the table has used up its share of the stream quota on one of the partition's nodes. While this
+    /// replica leads, it then refuses the writes that would add a stream record.
+    pub fn set_stream_full(&self, is_full: bool) {
+        self.shared.metering.is_stream_full.store(is_full, Ordering::Relaxed);
+    }
+
     /// Executes a command and waits for its reply until the request's deadline.
     pub async fn submit(&self, request: Request) -> Result<Reply, Refusal> {
         if let Some(reason) = self.shared.unusable() {

@@ -26,8 +26,6 @@ pub struct Settings {
     /// Memory limit in bytes for the evaluated but not yet applied writes (effects) of all leaders on the node. Above
     /// the limit, large writes are refused as `Overloaded`.
     pub effects_bytes_max: usize,
-    /// Maximum bytes of stream records per partition, greater than zero. At this quota, the leader throttles writes.
-    pub stream_quota_bytes: u64,
     /// A key range of a snapshot with at least this many bytes is ingested as files. Smaller ones are written as rows.
     pub ingest_bytes_min: usize,
     /// Whether strong reads may rely on the leader's lease. If `false`, they always confirm leadership with a quorum.
@@ -47,7 +45,6 @@ impl Default for Settings {
             cleanup_interval: Duration::from_secs(5),
             request_tokens_bytes_max: 256 << 20,
             effects_bytes_max: 256 << 20,
-            stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
             ingest_bytes_min: 4 << 20,
             lease_reads: true,
             throttling: Throttling::Count,

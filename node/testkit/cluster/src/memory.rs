@@ -96,7 +96,7 @@ impl Partition {
             state: &self.state,
             overlay: &overlay,
             rows: &self.rows,
-            stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
+            is_stream_full: false,
             row_bytes_max: usize::MAX,
         };
         let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 })

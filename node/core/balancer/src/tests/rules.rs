@@ -1,5 +1,7 @@
 //! Tests of the optional rules, each on a view that makes it apply.
 
+mod streams;
+
 use super::*;
 use crate::{
     Reason,

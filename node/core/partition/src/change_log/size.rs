@@ -48,14 +48,6 @@ impl LogSize {
         inner
     }
 
-    /// Returns the size in bytes of the records from `first` to `last`. May overestimate by about `MARK_INTERVAL_BYTES`
-    /// at each end.
-    pub(crate) fn bytes_between(&self, first: SequenceNumber, last: SequenceNumber, written_bytes: u64) -> u64 {
-        let end = self.marks.range(last.next()..).next().map_or(written_bytes, |(_, before)| *before);
-        let start = self.marks.range(..=first).next_back().or(self.marks.first_key_value());
-        start.map_or(0, |(_, before)| end - before)
-    }
-
     /// Returns the size in bytes of the retained records, given the total bytes ever written.
     pub(crate) fn kept_bytes(&self, written_bytes: u64) -> u64 {
         self.marks.first_key_value().map_or(0, |(_, before)| written_bytes - before)

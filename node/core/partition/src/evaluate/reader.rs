@@ -2,7 +2,7 @@
 //! unapplied Raft entry that the command has read from.
 
 use super::Base;
-use crate::{parts::PartsInFlight, state::PartitionState, streams::stream_quota_used};
+use crate::{parts::PartsInFlight, state::PartitionState};
 use bytes::Bytes;
 use stator_catalog::TableDescription;
 use stator_commands::{CommandId, EntryNumber, Refusal, Reply, codec::decode_outcome};
@@ -137,7 +137,7 @@ impl<'a> EvalReader<'a> {
     pub fn check_change_log_quota(&self) -> Result<(), Refusal> {
         let state = self.base.state;
         state.parts.check_change_log_quota(&state.change_log())?;
-        if stream_quota_used(state) >= self.base.stream_quota_bytes { Err(Refusal::StreamFull) } else { Ok(()) }
+        if self.base.is_stream_full && state.parts.streams.is_enabled() { Err(Refusal::StreamFull) } else { Ok(()) }
     }
 
     /// Returns the partition's latest timestamp, including in-flight entries.

@@ -16,16 +16,12 @@ use stator_catalog::{PartitionDescription, StreamLabel, TableDescription};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
 use stator_commands::{
     resize::Drain,
-    streams::{MaintainStreams, shard_tail},
+    streams::{LocalShard, MaintainStreams, shard_tail},
 };
 use stator_format::first_version;
 use stator_item::PartitionId;
 use stator_rows::ReadError;
 use std::{collections::BTreeMap, sync::Arc};
-
-/// The default quota in bytes for the stream records that one partition retains. Writes are throttled once it is
-/// reached.
-pub const STREAM_BYTES_MAX: u64 = 16 << 30;
 
 /// The streams that have shards in a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -62,18 +58,17 @@ impl PartitionState {
     }
 }
 
-/// Returns the size in bytes of the records in the partition's listed shards. Overestimates by up to about 2 MiB per
-/// stream.
-pub fn stream_bytes(state: &PartitionState) -> u64 {
-    let log = state.change_log();
-    state.parts.streams.ranges(state.last_change()).map(|(first, last)| log.bytes_between(first, last)).sum()
-}
-
-/// Returns the bytes that count against the stream quota. This is 0 if no stream is enabled, because writes then add no
-/// stream records.
-pub fn stream_quota_used(state: &PartitionState) -> u64 {
-    let is_open = |lineage: &Lineage| lineage.shards().last().is_some_and(|shard| shard.closed.is_none());
-    if state.parts.streams.0.values().any(is_open) { stream_bytes(state) } else { 0 }
+/// Returns the shards that have records in the change log, oldest first.
+pub fn local_shards(state: &PartitionState) -> Vec<LocalShard> {
+    let after = |record: u64| state.change_log().estimate_after(SequenceNumber(record), state.last_change());
+    let of_stream = |(stream, lineage): (&StreamLabel, &Lineage)| {
+        let local = lineage.local_shards(state.last_change()).map(|(shard, first, last)| {
+            let bytes = after(first.0.saturating_sub(1)).saturating_sub(after(last.0));
+            LocalShard { stream: *stream, shard: shard.clone(), first, last, bytes }
+        });
+        local.collect::<Vec<_>>()
+    };
+    state.parts.streams.0.iter().flat_map(of_stream).collect()
 }
 
 fn is_roll_due(shard: &Shard, roll_before_ms: u64, progress: &Progress) -> bool {
@@ -84,6 +79,11 @@ fn is_roll_due(shard: &Shard, roll_before_ms: u64, progress: &Progress) -> bool 
 impl Streams {
     pub(crate) fn get(&self, stream: StreamLabel) -> Option<&Lineage> {
         self.0.get(&stream)
+    }
+
+    /// Returns whether a stream is enabled, so that writes add stream records.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.values().any(|lineage| open_shards(lineage).next().is_some())
     }
 
     /// Returns the first and last sequence number of each stream that has records. Each range is contiguous, because a

@@ -391,3 +391,10 @@ fn shard_is_due_for_rollover_or_drop_only_if_older_than_the_cutoff() {
     let closed_ms = shards(&leader, STREAM)[0].closed.expect("the shard has rolled over").at_ms;
     assert_eq!([0, 1].map(|ms| leader.replica.state.are_streams_due(0, closed_ms + ms)), [false, true]);
 }
+
+/// The size of its stream records at which the tests' leader is told that the stream quota is used up.
+pub(crate) const STREAM_BYTES_MAX: u64 = 16 << 30;
+
+pub(crate) fn stream_bytes(state: &crate::PartitionState) -> u64 {
+    super::local_shards(state).iter().map(|local| local.bytes).sum()
+}

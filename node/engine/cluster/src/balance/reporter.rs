@@ -3,7 +3,7 @@
 use crate::{host::Host, peer_requests::RESPONSE_TIMEOUT, reporting::led_partitions};
 use stator_balancer::{
     cut,
-    report::{DominantKey, LoadReport, LoadRequest, PartitionLoad, Rates, Resources},
+    report::{DominantKey, LoadReport, LoadRequest, LogLoad, PartitionLoad, Rates, Resources},
 };
 use stator_catalog::TokenRange;
 use stator_environment::{Family, KeyRange};
@@ -39,6 +39,7 @@ async fn build(host: &Host, request: LoadRequest) -> LoadReport {
     if let Some(probe) = state.probe.get().cloned().filter(|_| request.measure) {
         last.resources = environment.blocking(move || probe()).await.unwrap_or_default();
     }
+    last.resources.stream_quota_bytes = Some(host.settings.stream_quota_bytes);
     let mut led = led_partitions(&host.client, host);
     led.sort_unstable();
     let mut updates = Vec::new();
@@ -77,18 +78,24 @@ async fn build(host: &Host, request: LoadRequest) -> LoadReport {
 async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_bytes: u64) -> Led {
     let (now, tokens) = (host.deps.environment.clock.elapsed(), replica.description().tokens);
     let CountedLoad { reads, writes, is_throttled, samples, frequent_key } = replica.take_load();
-    let rates = before.and_then(|before| {
-        let elapsed_ms = u64::try_from(now.saturating_sub(before.counted_at).as_millis()).ok().filter(|ms| *ms > 0)?;
-        let per_second = |count: u64| count.saturating_mul(1_000).saturating_add(elapsed_ms / 2) / elapsed_ms;
-        Some(Rates { reads: per_second(reads), writes: per_second(writes) })
-    });
+    let per_second = |count: u64| {
+        let elapsed = now.saturating_sub(before?.counted_at);
+        let elapsed_ms = u64::try_from(elapsed.as_millis()).ok().filter(|ms| *ms > 0)?;
+        Some(count.saturating_mul(1_000).saturating_add(elapsed_ms / 2) / elapsed_ms)
+    };
+    let rates = per_second(reads).zip(per_second(writes)).map(|(reads, writes)| Rates { reads, writes });
+    let sizes = host.balance.sizes.lock().clone();
+    let size = sizes.get(&replica.description().id).map(|measured| measured.size).unwrap_or_default();
+    let grown = size.stream_bytes.saturating_sub(before.map_or(0, |before| before.load.log.stream_bytes));
+    let stream_growth = per_second(grown).unwrap_or(0);
+    let log = LogLoad { bytes: size.log_bytes, stream_bytes: size.stream_bytes, stream_growth };
     let counts = replica.applied(PartitionState::counts).unwrap_or_default();
-    let bytes = counts.iter().map(|count| count.bytes).sum();
-    let size_cut = match before {
-        Some(Led { load: PartitionLoad { bytes: known, size_cut: Some(cut), .. }, .. }) if *known == bytes => {
-            Some(*cut)
+    let item_bytes = counts.iter().map(|count| count.bytes).sum::<u64>() + size.auxiliary_bytes;
+    let size_cut = match before.map(|before| &before.load) {
+        Some(known) if known.size_cut.is_some() && known.bytes - known.log.bytes == item_bytes => known.size_cut,
+        _ if item_bytes > split_bytes => {
+            size_cut(host, replica, counts.iter().map(|count| count.index).collect()).await
         }
-        _ if bytes > split_bytes => size_cut(host, replica, counts.iter().map(|count| count.index).collect()).await,
         _ => None,
     };
     let dominant_key = cut::dominant(&samples).map(|token| {
@@ -96,7 +103,8 @@ async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_byt
         DominantKey { token, key }
     });
     let load_cut = cut::by_load(tokens, &samples);
-    Led { load: PartitionLoad { bytes, rates, is_throttled, size_cut, load_cut, dominant_key }, counted_at: now }
+    let bytes = item_bytes + log.bytes;
+    Led { load: PartitionLoad { bytes, log, rates, is_throttled, size_cut, load_cut, dominant_key }, counted_at: now }
 }
 
 /// Finds the cut that halves the partition's items and local index entries. The size estimates may read the disk.

@@ -107,6 +107,8 @@ pub(crate) enum Answer {
         cluster_ms: Option<u64>,
         accelerator: Option<SocketAddr>,
         impairments: BTreeSet<Impairment>,
+        /// The tables that have used up their share of the node's stream quota.
+        full_streams: BTreeSet<TableId>,
     },
     Inventory(Inventory),
     /// The bytes that each replica has received in its current snapshot transfer.

@@ -23,7 +23,7 @@ use stator_partition::{
     pack::Pack,
 };
 use stator_rows::ReadError;
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::atomic::Ordering, time::Duration};
 use tokio::sync::oneshot;
 
 /// Size limit of a row that counts as small. A write to a larger row can take milliseconds, because the row may have
@@ -224,7 +224,7 @@ impl Evaluation {
             state: &state,
             overlay: &self.overlay,
             rows: &LiveRows { rows: &*shared.rows, read_tier },
-            stream_quota_bytes: shared.settings.stream_quota_bytes,
+            is_stream_full: shared.metering.is_stream_full.load(Ordering::Relaxed),
             row_bytes_max,
         };
         let clock = &*shared.environment.clock;

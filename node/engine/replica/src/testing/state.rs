@@ -30,7 +30,7 @@ pub(crate) fn next_entry(machine: &PartitionStateMachine, term: u64, command: im
         state: &state,
         overlay: &overlay,
         rows: &LiveRows { rows: &*shared.rows, read_tier: MaxReadTier::Disk },
-        stream_quota_bytes: shared.settings.stream_quota_bytes,
+        is_stream_full: false,
         row_bytes_max: usize::MAX,
     };
     let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).unwrap();

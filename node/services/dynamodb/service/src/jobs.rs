@@ -11,7 +11,10 @@ use stator_catalog::{
     Catalog, GlobalTable, IndexStatus, ReplicaStatus, STREAM_RETENTION_MS, TableDescription, TableStatus,
     loading::is_loading,
 };
-use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
+use stator_cluster::{
+    progress::{PendingWork, WorkId, WorkKind},
+    stream_quota::Retention,
+};
 use stator_global_tables_service::are_replicas_changing;
 use stator_jobs::{Jobs, Scan, WorkSource, describe};
 use stator_partition::cursors;
@@ -41,12 +44,19 @@ impl Default for JobSettings {
     }
 }
 
+impl JobSettings {
+    /// Returns how long stream records stay.
+    pub fn stream_retention(&self) -> Retention {
+        Retention { rollover_age: self.shard_rollover_age, after_closing: self.shard_retention }
+    }
+}
+
 /// Starts the jobs that update global indexes, maintain stream shards and delete expired items.
 pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, registry: &mut Registry) {
     let node = &jobs.node;
     let waiting = WaitingFeeds::default();
     jobs.run_consumer(GlobalIndexes::new(node, waiting.clone(), registry));
-    node.run("streams", ShardMaintenance::new(node, settings, registry).run());
+    node.run("streams", ShardMaintenance::new(node, settings).run());
     node.run("expiry", Expiry::new(node, settings, registry).run());
     jobs.monitor(TableWork { waiting });
 }

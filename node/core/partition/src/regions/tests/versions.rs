@@ -58,7 +58,7 @@ fn minimum_timestamp_of_new_writes_advances_with_the_slowest_clock_of_any_region
         state: &leader.replica.state,
         overlay: &leader.overlay,
         rows: &leader.replica.store,
-        stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
+        is_stream_full: false,
         row_bytes_max: usize::MAX,
     };
     let behind = evaluate(&call, &base, Now { wall_ms: 9_000, regions_ms: Some(50_000), node: 1 }).unwrap();

@@ -5,19 +5,12 @@
 pub mod tail;
 
 use crate::JobSettings;
-use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use stator_catalog::{Catalog, PartitionDescription, Resizes};
-use stator_cluster::{
-    Node,
-    health::{STREAM_QUOTA_WARN_PERCENT, stream_quota_bytes},
-};
+use stator_cluster::{Node, stream_quota};
 use stator_commands::{Refusal, TrimGaps, streams::MaintainStreams};
-use stator_environment::{AgeClock, Register};
+use stator_environment::AgeClock;
 use stator_item::PartitionId;
-use stator_partition::{
-    PartitionState,
-    streams::{stream_bytes, stream_quota_used},
-};
+use stator_partition::PartitionState;
 use stator_replica::Replica;
 use std::{sync::Arc, time::Duration};
 
@@ -33,23 +26,12 @@ pub(crate) fn known_partition(catalog: &Catalog, id: PartitionId) -> Option<&Par
 pub(crate) struct ShardMaintenance {
     node: Arc<Node>,
     settings: JobSettings,
-    bytes: Gauge,
-    retained_bytes_max: Gauge,
 }
 
 impl ShardMaintenance {
-    pub fn new(node: &Arc<Node>, settings: &JobSettings, registry: &mut Registry) -> ShardMaintenance {
-        let registry = registry.sub_registry_with_prefix("stator_streams");
-        let bytes =
-            registry.metric("bytes", "Bytes of stream records in all replicas on this node, before compression");
-        let retained_bytes_max = registry
-            .metric("retained_bytes_max", "Bytes of stream records in the fullest partition that this node leads");
-        let quota: Gauge = registry.metric(
-            "quota_bytes",
-            "Bytes of stream records that a partition may retain before its writes are throttled",
-        );
-        set(&quota, stream_quota_bytes(node));
-        ShardMaintenance { node: node.clone(), settings: settings.clone(), bytes, retained_bytes_max }
+    pub fn new(node: &Arc<Node>, settings: &JobSettings) -> ShardMaintenance {
+        stream_quota::set_retention(node, settings.stream_retention());
+        ShardMaintenance { node: node.clone(), settings: settings.clone() }
     }
 
     /// Periodically maintains the shards until the node stops.
@@ -65,23 +47,11 @@ impl ShardMaintenance {
         let before = |age: Duration| now_ms.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         let roll_before_ms = before(self.settings.shard_rollover_age);
         let drop_before_ms = before(self.settings.shard_retention);
-        let read_state = |state: &PartitionState| {
-            let is_due = state.are_streams_due(roll_before_ms, drop_before_ms);
-            (stream_bytes(state), stream_quota_used(state), is_due, state.has_gaps_to_trim())
-        };
-        let (mut all_bytes, mut retained_bytes_max, quota_bytes) = (0, 0, stream_quota_bytes(&self.node));
-        for replica in self.node.replicas() {
+        let read_state =
+            |state: &PartitionState| (state.are_streams_due(roll_before_ms, drop_before_ms), state.has_gaps_to_trim());
+        for replica in self.node.replicas().into_iter().filter(|replica| replica.leadership().leads) {
             let partition = replica.description().id;
-            let Some((bytes, used_bytes, is_due, has_gaps)) = replica.applied(read_state) else { continue };
-            all_bytes += bytes;
-            if !replica.leadership().leads {
-                continue;
-            }
-            retained_bytes_max = retained_bytes_max.max(used_bytes);
-            if used_bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
-                tracing::warn!(%partition, bytes = used_bytes, quota_bytes,
-                    "a stream is near its quota, at which the table's writes are throttled; raise --stream-quota");
-            }
+            let Some((is_due, has_gaps)) = replica.applied(read_state) else { continue };
             let command = MaintainStreams { roll_before_ms, drop_before_ms };
             if is_due && let Err(refusal) = self.roll_and_drop(&replica, command).await {
                 tracing::debug!(%partition, %refusal, "could not roll over or drop stream shards; will retry");
@@ -93,8 +63,6 @@ impl ShardMaintenance {
                 );
             }
         }
-        set(&self.bytes, all_bytes);
-        set(&self.retained_bytes_max, retained_bytes_max);
     }
 
     /// Drops the partition's shards only after those of its ancestors, because readers must see parents disappear
@@ -116,8 +84,4 @@ impl ShardMaintenance {
         }
         Ok(())
     }
-}
-
-fn set(gauge: &Gauge, bytes: u64) {
-    gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
 }
