@@ -1,4 +1,4 @@
-"""The disk space of stream records: compression, the nodes' quota, and the balancer's sizes."""
+"""The disk space of stream records: compression, the nodes' quota, the balancer's sizes, and the archive."""
 
 import os
 
@@ -8,6 +8,7 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 from cluster import DEGRADED, wait_until
 from test_backup_commands import stator
+from test_streams import drain, iterator, latest, shards, streams_client
 from test_triggers import create_table
 
 MIB = 1 << 20
@@ -66,7 +67,7 @@ def test_full_quota_throttles_only_the_largest_stream_until_its_records_are_drop
     fill(client, "large")
     assert not is_throttled(client, "small", b"2")
     status = stator(node, "status", exits=DEGRADED)
-    assert status.startswith("DEGRADED: node 1 has reached its stream quota of 4 MiB, and throttles writes to table large")
+    assert "node 1 has reached its stream quota of 4 MiB, and throttles writes to table large:" in status
     assert "of its quota of 4 MiB" in status and " STREAM" in status
     assert cluster.metric("stator_streams_quota_bytes") == 4 * MIB
     assert cluster.metric("stator_streams_throttled_tables") == 1
@@ -106,3 +107,30 @@ def test_full_quota_of_one_node_throttles_the_partitions_that_others_lead(start)
     fill(client, "orders")
     keys = [str(number) for number in range(40)]
     wait_until(lambda: all(is_throttled(client, "orders", os.urandom(8), key) for key in keys), description="all keys")
+
+
+@pytest.mark.slow
+def test_stream_larger_than_the_quota_moves_to_the_archive_and_stays_readable(start, tmp_path):
+    archive, key = tmp_path / "archive", tmp_path / "archive.key"
+    key.write_text(os.urandom(32).hex())
+    key.chmod(0o600)
+    flags = ["--archive", str(archive), "--archive-interval", "1s", "--archive-key-file", str(key)]
+    cluster, client = start(1, "--stream-quota", "16MiB", "--balance", "off", *flags)
+    create_table(client, "orders", StreamSpecification=STREAM | {"StreamViewType": "NEW_IMAGE"})
+    values = [os.urandom(100_000) for _ in range(300)]
+    for number, value in enumerate(values):
+        assert not is_throttled(client, "orders", value)
+        if number % 50 == 49:
+            # The partition uploads once it has a quarter of the quota.
+            moved = number * len(value) - 4 * MIB
+            wait_until(lambda: cluster.metric("stator_streams_archived_bytes_total") > moved, description="the upload")
+    assert not any(values[0][:32] in path.read_bytes() for path in (archive / "streams").iterdir())
+
+    cluster.nodes[0].kill()
+    cluster.nodes[0].start().wait_ready()
+    streams, arn = streams_client(cluster), latest(client, "orders")
+    (shard,) = shards(streams, arn)
+    records, _ = drain(streams, iterator(streams, arn, shard))
+    assert [record["dynamodb"]["NewImage"]["value"]["B"] for record in records] == values
+    assert cluster.metric("stator_streams_archive_reads_total") > 0
+    assert stator(cluster.nodes[0], "status").startswith("HEALTHY")

@@ -74,10 +74,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             of(body, |call: calls::JoinSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "uses": call.nodes_max }))
         }
         "RevokeJoinSecret" => of(body, |call: calls::RevokeJoinSecretRequest| secret(call.id)),
-        "RegionSecret" => of(
-            body,
-            |call: calls::RegionSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "withKeys": call.with_keys }),
-        ),
+        "RegionSecret" => of(body, region_secret),
         "AddRegion" => {
             of(body, |call: calls::AddRegionRequest| json!({ "address": call.address, "withKeys": call.with_keys }))
         }
@@ -86,7 +83,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             let consistency = call.consistency.map(|_| call.consistency().as_str_name());
             json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
         }),
-        "DropStreams" => of(body, |call: calls::DropStreamsRequest| json!({ "tableName": call.table })),
+        "DropStreams" => of(body, drop_streams),
         "SplitTable" => of(body, split_table),
         "MergeTable" => of(body, merge_table),
         "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),
@@ -154,6 +151,14 @@ fn create_key(calls::CreateKeyRequest { description, root }: calls::CreateKeyReq
 }
 
 /// Leaves out the value of a key, because it is part of an item.
+fn region_secret(call: calls::RegionSecretRequest) -> Value {
+    json!({ "lifetimeMs": call.lifetime_ms, "withKeys": call.with_keys })
+}
+
+fn drop_streams(call: calls::DropStreamsRequest) -> Value {
+    json!({ "tableName": call.table, "lostArchive": call.is_archive_lost })
+}
+
 fn split_table(call: calls::SplitTableRequest) -> Value {
     use calls::split_table_request::Selection;
     let (partition, count) = match call.selection {

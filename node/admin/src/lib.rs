@@ -258,7 +258,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn drop_streams(&self, request: Request<DropStreamsRequest>) -> RpcResult<DropStreamsReply> {
-        streams::drop_streams(&self.node, &request.into_inner().table).await.map(Response::new)
+        streams::drop_streams(&self.node, request.into_inner()).await.map(Response::new)
     }
 
     type SplitTableStream = resize::Replies;

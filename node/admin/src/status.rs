@@ -48,6 +48,7 @@ fn notices(admin: &Administration, catalog: &Catalog) -> Vec<String> {
     let notices =
         iam.filter(|_| admin.notices.policies_are_enforced).chain(plain_backups_notice(catalog)).chain(backups);
     let listener = missing_listener_notice(catalog).filter(|_| !admin.notices.has_public_listener);
+    let notices = notices.chain(crate::streams::notice(&admin.archive, catalog));
     notices.chain(stator_acm_service::status::notices(catalog, now_ms)).chain(listener).collect()
 }
 

@@ -1,10 +1,11 @@
 //! The stream records in the status, and the call behind `stator tables drop-streams`.
 
 use stator_admin_common::{CATALOG_TIMEOUT, Size, change_catalog};
-use stator_catalog::{Catalog, Change};
+use stator_backup_service::Archive;
+use stator_catalog::{Catalog, Change, archive::ArchiveChange};
 use stator_cluster::{Node, stream_quota::StreamUsage};
 use stator_item::{NodeId, PartitionId, TableId};
-use stator_proto::admin::{DropStreamsReply, NodeHealth, Streams};
+use stator_proto::admin::{DropStreamsReply, DropStreamsRequest, NodeHealth, Streams};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -69,10 +70,28 @@ pub(super) fn quota_warning(node: NodeId, usage: &StreamUsage, catalog: &Catalog
     Some(format!("{problem}: {advice}. docs/operations/runbook.md#statorstreamnearquota"))
 }
 
-/// Drops the streams of all deleted tables that had this name.
-pub(super) async fn drop_streams(node: &Node, name: &str) -> Result<DropStreamsReply, Status> {
+/// Returns a notice if stream records could move to the archive, but must not.
+pub(super) fn notice(archive: &Archive, catalog: &Catalog) -> Option<String> {
+    let is_kept = stator_stream_archive_service::lacks_key(archive, catalog)
+        && catalog.tables().any(|table| table.stream().is_some());
+    is_kept.then(|| {
+        "stream records stay on the nodes, because the cluster is encrypted and the archive is not: start all nodes \
+         with --archive-key-file"
+            .to_owned()
+    })
+}
+
+/// Drops the streams of all deleted tables that had a name, or gives up the records in a lost archive.
+pub(super) async fn drop_streams(node: &Node, request: DropStreamsRequest) -> Result<DropStreamsReply, Status> {
     let catalog = node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await;
     let catalog = catalog.ok_or_else(|| Status::unavailable("the catalog has no leader: see `stator status`"))?;
+    if request.is_archive_lost {
+        if let Some(until_ms) = catalog.archive.stream_files_until_ms {
+            change_catalog(node, ArchiveChange::ForgetStreamFiles { until_ms }.into()).await?;
+        }
+        return Ok(DropStreamsReply::default());
+    }
+    let name = request.table;
     let deleted = catalog.deleted_tables.values().map(|deleted| &deleted.description);
     let tables: Vec<TableId> = deleted.filter(|table| table.name == name).map(|table| table.id).collect();
     if tables.is_empty() {

@@ -27,6 +27,7 @@ pub struct AllSettings {
     pub jobs: stator_jobs::Settings,
     pub messaging: stator_messaging::Settings,
     pub dynamodb: stator_dynamodb_service::JobSettings,
+    pub stream_archive: stator_stream_archive_service::Settings,
     pub global_tables: stator_global_tables_service::JobSettings,
     pub auto_scaling: stator_auto_scaling_service::JobSettings,
     pub lambda: stator_lambda_service::JobSettings,
@@ -50,6 +51,7 @@ impl Default for AllSettings {
             jobs: stator_jobs::Settings::default(),
             messaging: stator_messaging::Settings::default(),
             dynamodb: stator_dynamodb_service::JobSettings::default(),
+            stream_archive: stator_stream_archive_service::Settings::default(),
             global_tables: stator_global_tables_service::JobSettings::default(),
             auto_scaling: stator_auto_scaling_service::JobSettings::default(),
             lambda: stator_lambda_service::JobSettings::default(),
@@ -107,6 +109,8 @@ pub fn start(
     stator_global_tables_service::start_jobs(&mut jobs, &settings.global_tables, registry);
     stator_auto_scaling_service::start_jobs(&jobs, &settings.auto_scaling);
     stator_backup_service::start_jobs(&mut jobs, archive, network, log, registry);
+    let retention = settings.dynamodb.stream_retention();
+    stator_stream_archive_service::start_jobs(node, archive, &settings.stream_archive, retention, registry);
     let mut messaging = Messaging::new(&jobs, &settings.messaging);
     let buckets = archive.buckets.clone();
     stator_lambda_service::start_jobs(&mut jobs, &mut messaging, &settings.lambda, invoker.clone(), buckets, registry);

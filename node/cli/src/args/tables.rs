@@ -29,7 +29,11 @@ pub enum TablesCommand {
     /// Drop the stream records of a deleted table now, instead of 24 hours after its deletion
     DropStreams {
         /// The name that the table had
-        table: String,
+        #[arg(required_unless_present = "lost_archive")]
+        table: Option<String>,
+        /// Instead, give up the stream records in an archive that is lost, so that the cluster accepts an empty one
+        #[arg(long, conflicts_with = "table")]
+        lost_archive: bool,
     },
     /// Split partitions in the middle, and wait until that is done. Without options, splits the partition with the
     /// widest range of key hashes

@@ -40,9 +40,14 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
                 false => "There are no attribute lists.",
             });
         }
-        TablesCommand::DropStreams { table } => {
-            admin.drop_streams(DropStreamsRequest { table: table.clone() }).await.map_err(change_failed)?;
-            output::line(&format!("The streams of the deleted table {table} are dropped."));
+        TablesCommand::DropStreams { table, lost_archive } => {
+            let request =
+                DropStreamsRequest { table: table.clone().unwrap_or_default(), is_archive_lost: lost_archive };
+            admin.drop_streams(request).await.map_err(change_failed)?;
+            output::line(&match table {
+                Some(table) => format!("The streams of the deleted table {table} are dropped."),
+                None => "The archived stream records are given up. Reads of them fail until they expire.".to_owned(),
+            });
         }
         TablesCommand::Split(arguments) => print_progress(admin.split_table(split_request(arguments)).await).await?,
         TablesCommand::Merge(arguments) => print_progress(admin.merge_table(merge_request(arguments)).await).await?,

@@ -72,6 +72,9 @@ pub struct Inventory {
     pub schedules: BTreeMap<String, Schedule>,
     /// Shortens the recovery periods. It is in the catalog because all replicas must agree on what has expired.
     pub time_scale: TimeScale,
+    /// Set while the archive may have files of stream records, which only the partitions list. No upload starts after
+    /// this time, in milliseconds since 1970.
+    pub stream_files_until_ms: Option<u64>,
 }
 
 impl Inventory {
@@ -92,7 +95,7 @@ impl Inventory {
 
     /// Returns whether the archive contains, or is about to receive, files that must be kept.
     pub fn has_files(&self) -> bool {
-        self.kept_chains().next().is_some()
+        self.kept_chains().next().is_some() || self.stream_files_until_ms.is_some()
     }
 
     /// Returns whether the table's changes are still being archived. If so, its partitions must not be closed.

@@ -74,10 +74,31 @@ impl Shard {
     }
 }
 
+/// Consecutive records of one shard that have moved from the change log to the archive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StreamSegment {
+    /// The shard of the records.
+    pub shard: ShardId,
+    /// The first record.
+    pub first: SequenceNumber,
+    /// The last record.
+    pub last: SequenceNumber,
+    /// Creation time of the last record, in milliseconds since the Unix epoch.
+    pub last_created_ms: u64,
+    /// The time in the names of the segment's files, before which they are not deleted.
+    pub expires_ms: u64,
+    /// The SHA-256 of the file that lists the segment's other files.
+    pub index_sha256: [u8; 32],
+    /// The size of that file in bytes.
+    pub index_bytes: u64,
+}
+
 /// The shards of a stream that have not been dropped yet, ordered so that parents precede their children.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Lineage {
     shards: Vec<Shard>,
+    /// The oldest records of the shards, in order and without a gap. The change log has all others.
+    segments: Vec<StreamSegment>,
 }
 
 /// The reason why opening or splitting a stream shard was rejected.
@@ -108,6 +129,23 @@ impl Lineage {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
+    /// Returns the archived segments, oldest first.
+    pub fn segments(&self) -> &[StreamSegment] {
+        &self.segments
+    }
+
+    /// Records that the oldest records in the change log have moved to the archive. `segment` must start with the first
+    /// of the [`local_shards`](Lineage::local_shards), and end within it.
+    pub fn add_segment(&mut self, segment: StreamSegment) {
+        self.segments.push(segment);
+    }
+
+    /// Returns the sequence number from which the stream's records are in the change log.
+    pub fn first_local(&self) -> SequenceNumber {
+        let starting = self.shards.first().map(|shard| shard.starting);
+        self.segments.last().map(|segment| segment.last.next()).max(starting).unwrap_or_default()
+    }
+
     /// Returns each shard that has records in the change log, with the first and the last of them. `last_change` is the
     /// end of the log.
     pub fn local_shards(
@@ -115,7 +153,8 @@ impl Lineage {
         last_change: SequenceNumber,
     ) -> impl Iterator<Item = (&Shard, SequenceNumber, SequenceNumber)> {
         self.shards.iter().filter_map(move |shard| {
-            let (first, last) = (shard.starting, shard.closed.map_or(last_change, |closed| closed.ending));
+            let (first, last) =
+                (shard.starting.max(self.first_local()), shard.closed.map_or(last_change, |closed| closed.ending));
             (first <= last).then_some((shard, first, last))
         })
     }
@@ -170,6 +209,7 @@ impl Lineage {
                 kept.push(shard);
             }
         }
+        self.segments.retain(|segment| kept.iter().any(|shard| shard.id == segment.shard));
         self.shards = kept;
         self.shards.len() != listed
     }

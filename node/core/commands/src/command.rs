@@ -22,7 +22,7 @@ use crate::{
     },
     reply::{Refusal, Reply},
     resize::{CorrectCounts, DescribeResize, Drain, Resize},
-    streams::{DescribeShards, FindRecord, MaintainStreams, ReadShard},
+    streams::{AddSegment, DescribeShards, FindRecord, MaintainStreams, ReadShard},
     transactions::{
         Decide, Finish, Forget, ForgetRequests, GetDecision, Prepare, TransactGet, TransactOne, TransactionWrite,
     },
@@ -280,6 +280,8 @@ macro_rules! with_commands {
             write ChangeDestination(DestinationChange as DestinationChange),
             /// Reads the next changes for the table's streaming destination.
             read ReadDestination(ReadDestination as ReadDestination),
+            /// Drops stream records that have moved to the archive.
+            write AddSegment(AddSegment as Box<AddSegment>),
         }
     };
 }

@@ -14,7 +14,7 @@ use crate::{
         anti_entropy::{Digest, RepairReply, StoredVersion},
     },
     resize::{Phase, ResizeStatus},
-    streams::ShardRecords,
+    streams::{ArchivedRead, ShardRecords},
     transactions::{
         CancellationReasons, Decision, DuplicateRequest, FinishResult, IntentRead, PrepareResult, TransactGetResult,
         TransactOneResult,
@@ -133,6 +133,7 @@ pub enum Reply {
     LastSequence((Option<u64>, u64)),
     /// The next changes for the table's streaming destination.
     Destination(Box<DestinationPage>),
+    InArchive(Box<ArchivedRead>),
 }
 
 /// The reason why a command did not succeed. The error table in the `api` crate maps each variant to a DynamoDB error.
@@ -221,6 +222,9 @@ pub enum Refusal {
         /// The partitions that took over its range, in token order. Empty if the partition is already deleted.
         successors: Vec<stator_catalog::PartitionDescription>,
     },
+    /// The stream records are in the archive, which is unavailable or has lost their file.
+    #[error("the stream records are in the archive, and cannot be read now: {0}")]
+    ArchiveUnreadable(String),
 }
 
 /// Classifies the [`Refusal`] of a write by whether another attempt of the same write, delayed in the network, may
@@ -265,6 +269,7 @@ impl Refusal {
             | Refusal::Unavailable(_)
             | Refusal::TransactionTooLarge
             | Refusal::NoSuchShard
+            | Refusal::ArchiveUnreadable(_)
             | Refusal::Trimmed => RefusalKind::Other,
         }
     }

@@ -103,6 +103,7 @@ impl Command {
                 | Command::FindRecord(_)
                 | Command::ReadShard(_)
                 | Command::MaintainStreams(_)
+                | Command::AddSegment(_)
                 | Command::StartTrigger(_)
                 | Command::ChangeTrigger(_)
                 | Command::DescribeTrigger(_)

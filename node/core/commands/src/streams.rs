@@ -1,10 +1,14 @@
 //! Commands for DynamoDB Streams: list shards, find a position in a shard, and read records.
 
+mod page;
+
+pub use page::PageBuilder;
+
 use crate::command::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::StreamLabel;
-use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardId};
+use stator_catalog::{KeySchema, StreamLabel, StreamView};
+use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardId, StreamSegment};
 use stator_format::first_version;
 use stator_item::PartitionId;
 
@@ -66,7 +70,60 @@ pub struct MaintainStreams {
     pub drop_before_ms: u64,
 }
 
-first_version!(1, MaintainStreams => "stream maintenance command");
+/// A command that drops the oldest stream records from the change log, because the archive now has them. It does
+/// nothing unless the segment starts with the oldest record that any stream has in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AddSegment {
+    /// The stream that the records belong to.
+    pub stream: StreamLabel,
+    /// The records and their files.
+    pub segment: StreamSegment,
+}
+
+/// A change of a partition's stream shards, as a Raft entry stores it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum StreamsChange {
+    /// See [`MaintainStreams`].
+    Maintain(MaintainStreams),
+    /// See [`AddSegment`].
+    AddSegment(AddSegment),
+}
+
+/// The rest of a [`FindRecord`] or [`ReadShard`] that needs archived records. The replica completes it, so the sender
+/// of the command never sees it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ArchivedRead {
+    /// The stream that the segment belongs to.
+    pub stream: StreamLabel,
+    /// The segment that has the answer.
+    pub segment: StreamSegment,
+    /// What to read from it.
+    pub query: ArchivedQuery,
+}
+
+/// What an [`ArchivedRead`] reads from its segment.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum ArchivedQuery {
+    /// The position of the first record that was created at or after a time.
+    Since {
+        /// The time in milliseconds since 1970.
+        created_ms: u64,
+    },
+    /// A page of records. See [`PageBuilder`].
+    Records {
+        /// The read that the partition got.
+        read: ReadShard,
+        /// The table's key schema.
+        key: KeySchema,
+        /// The stream's view type.
+        view: StreamView,
+        /// The shard's last record, if it is closed.
+        ending: Option<SequenceNumber>,
+    },
+}
+
+first_version!(1, StreamsChange => "change of stream shards");
+impl_ask!(AddSegment, Done);
 impl_ask!(DescribeShards, Shards(Vec<Shard>));
 impl_ask!(FindRecord, RecordPosition(SequenceNumber));
 impl_ask!(ReadShard, ShardRecords(Box<ShardRecords>));

@@ -126,6 +126,7 @@ impl Node {
             effects_memory: Arc::default(),
             disk_reads: DiskReads::default(),
             claims: Arc::default(),
+            stream_archive: Arc::default(),
             region_clocks: Arc::default(),
             settings: deps.replica_settings,
             metrics: replica_metrics,

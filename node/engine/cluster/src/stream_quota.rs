@@ -18,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use stator_environment::{Family, Register};
 use stator_item::{NodeId, PartitionId, TableId};
+use stator_replica::StreamArchive;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -81,6 +82,11 @@ pub fn bytes_by_partition(node: &Node) -> BTreeMap<PartitionId, u64> {
 /// Tells the forecast when records expire. A second call has no effect.
 pub fn set_retention(node: &Node, retention: Retention) {
     node.host.balance.streams.retention.get_or_init(|| retention);
+}
+
+/// Registers the reader of the records that have moved to the archive. A second call has no effect.
+pub fn set_archive(node: &Node, archive: Box<dyn StreamArchive>) {
+    node.host.deps.stream_archive.get_or_init(|| archive);
 }
 
 /// Tells the forecast whether records are moving to the archive, so that their growth does not add up.

@@ -31,6 +31,7 @@ mod settings;
 mod shared;
 mod snapshot;
 mod state_machine;
+mod stream_archive;
 #[cfg(test)]
 mod testing;
 mod transfer_gate;
@@ -57,5 +58,6 @@ pub use rounds::Rounds;
 pub use settings::Settings;
 pub use shared::ChangeFeedStatus;
 pub use stator_consensus::CACHE_LEASE_DURATION;
+pub use stream_archive::StreamArchive;
 pub use transfer_gate::{LeadershipTransferGate, LeadershipTransferGuard};
 pub use watchers::{Invalidation, WaitPolicy, Watcher};

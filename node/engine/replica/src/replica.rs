@@ -21,8 +21,8 @@ use crate::{
     settings::Settings,
     shared::{ChangeFeedStatus, Shared},
     state_machine::PartitionStateMachine,
+    stream_archive::{self, StreamArchive},
     transfer_gate::LeadershipTransferGate,
-    waiting_read,
     watchers::{WaitPolicy, Watcher},
 };
 use parking_lot::Mutex;
@@ -37,7 +37,7 @@ use stator_partition::{Attempt, PartitionState};
 use stator_rows::expiry::{self, Window};
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -69,6 +69,8 @@ pub struct ReplicaDeps {
     pub effects_memory: Arc<EffectsMemory>,
     pub disk_reads: DiskReads,
     pub claims: Arc<Claims>,
+    /// Set once the service that archives stream records has started.
+    pub stream_archive: Arc<OnceLock<Box<dyn StreamArchive>>>,
     /// Set to the reason when the node must stop because rows can no longer be read or written.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }
@@ -95,6 +97,7 @@ pub struct Replica {
     /// Delays planned leadership transfers while Lambda invocations for this partition's events are running.
     pub transfer_gate: LeadershipTransferGate,
     ingestion: IngestionLock,
+    pub(crate) stream_archive: Arc<OnceLock<Box<dyn StreamArchive>>>,
 }
 
 impl Replica {
@@ -140,6 +143,7 @@ impl Replica {
             backlogs: Backlogs::default(),
             transfer_gate: LeadershipTransferGate::default(),
             ingestion: IngestionLock::default(),
+            stream_archive: deps.stream_archive.clone(),
         })
     }
 
@@ -210,11 +214,8 @@ impl Replica {
         if request.command.is_write() {
             return self.write(request, leadership).await;
         }
-        if let Command::ReadShard(read) = &*request.command
-            && read.wait_ms > 0
-        {
-            let wait = Duration::from_millis(read.wait_ms);
-            return Box::pin(waiting_read::read(&self.shared, &self.group, &request, wait, || self.leadership())).await;
+        if matches!(*request.command, Command::ReadShard(_) | Command::FindRecord(_)) {
+            return Box::pin(stream_archive::read_stream(self, request)).await;
         }
         self.read(request, leadership).await
     }

@@ -390,6 +390,10 @@ scenarios! {
     STREAM_MISSED_SPLIT = "stream-missed-split", streams::missed_split;
     /// Two tails resume in a retired partition after it has been deleted. One of them had read all its records.
     TAIL_AFTER_EXPIRY = "tail-after-expiry", streams::tail_after_expiry;
+    /// Stream records move to a failing archive during a crash and a split. They are read, one is damaged, all expire.
+    STREAM_ARCHIVE = "stream-archive", streams::archived_records;
+    /// An encrypted cluster has a large stream, and an archive without a key.
+    STREAM_PLAIN_ARCHIVE = "stream-plain-archive", streams::encrypted_without_archive_key;
     /// A partition splits while a slow function is behind. Mappings are then created, disabled and deleted.
     TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
     /// A partition splits while a tumbling window is open.

@@ -1,8 +1,10 @@
 //! Scenarios for stream features that the workloads do not cover: other view types, other starting positions, and
 //! waiting for a record.
 
+mod archived;
 mod splits;
 
+pub(super) use archived::{archived_records, encrypted_without_archive_key};
 pub(super) use splits::{missed_split, split_stream, tail_after_expiry};
 
 use super::{

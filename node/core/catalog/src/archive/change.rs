@@ -68,6 +68,16 @@ pub enum ArchiveChange {
     },
     /// Sets [`Inventory::time_scale`].
     TimeScale(TimeScale),
+    /// Raises [`Inventory::stream_files_until_ms`], before stream records are uploaded.
+    KeepStreamFiles {
+        /// The new time.
+        until_ms: u64,
+    },
+    /// Clears [`Inventory::stream_files_until_ms`], because the files are deleted or lost.
+    ForgetStreamFiles {
+        /// The time that the sender saw. If it has been raised since, nothing changes.
+        until_ms: u64,
+    },
 }
 
 /// The reason why a backup or restore request was refused.
@@ -168,6 +178,14 @@ impl ArchiveChange {
             ArchiveChange::TimeScale(scale) => {
                 Ok(done_if(std::mem::replace(&mut inventory(catalog).time_scale, scale) != scale))
             }
+            ArchiveChange::KeepStreamFiles { until_ms } => {
+                let raised = catalog.archive.stream_files_until_ms.max(Some(until_ms));
+                Ok(set_stream_files(catalog, raised))
+            }
+            ArchiveChange::ForgetStreamFiles { until_ms } => {
+                let kept = catalog.archive.stream_files_until_ms.filter(|stored| *stored != until_ms);
+                Ok(set_stream_files(catalog, kept))
+            }
         }
     }
 }
@@ -205,6 +223,14 @@ fn change_chain(catalog: &mut Catalog, key @ (_, id): (TableId, ChainId), change
     };
     let at = Stamp { now_ms: retained_from_ms(catalog, at.now_ms) };
     inventory(catalog).change_chain(key, change, is_needed, &at)
+}
+
+fn set_stream_files(catalog: &mut Catalog, until_ms: Option<u64>) -> Outcome {
+    let is_changed = catalog.archive.stream_files_until_ms != until_ms;
+    if is_changed {
+        inventory(catalog).stream_files_until_ms = until_ms;
+    }
+    done_if(is_changed)
 }
 
 fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {

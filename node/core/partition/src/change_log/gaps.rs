@@ -5,8 +5,8 @@
 //! archive. They come after the stream's records, so trimming the start of the log cannot delete them. The leader
 //! deletes them with [`TrimGaps`] instead.
 //!
-//! Guarantees: before [`contiguous_from`], the log contains exactly the records of listed stream shards. From there on,
-//! it contains all records.
+//! Guarantees: before [`contiguous_from`], the log contains exactly the records of listed stream shards that are not
+//! archived. From there on, it contains all records.
 
 use crate::{
     command::Write,

@@ -6,24 +6,16 @@ use crate::{
     keys::change_key,
     state::ReadState,
 };
-use bytes::Bytes;
-use stator_catalog::{KeySchema, StreamLabel, StreamView};
-use stator_changelog::{ChangeRecord, SequenceNumber, Shard, ShardId};
+use stator_catalog::StreamLabel;
+use stator_changelog::{ChangeRecord, Lineage, SequenceNumber, Shard, ShardId, StreamSegment};
 use stator_commands::{
     Refusal, Reply,
-    streams::{
-        DescribeShards, FindRecord, RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords,
-        StreamRecord,
-    },
+    streams::{ArchivedQuery, ArchivedRead, DescribeShards, FindRecord, PageBuilder, ReadShard, ShardPosition},
 };
-use stator_item::{Item, RowError, row, size};
 use stator_mutants::{Mutant, is};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until};
 use std::ops::ControlFlow;
 
-/// Maximum number of stored bytes that one read scans. The limit on returned bytes is not enough, because the view type
-/// may omit most of a stored record.
-const SCANNED_BYTES_MAX: usize = 8 << 20;
 /// Maximum number of shards in one reply.
 const SHARDS_MAX: u64 = 1_000;
 
@@ -40,22 +32,26 @@ impl Read for DescribeShards {
 
 impl Read for FindRecord {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> command::Answer {
-        match state.shard(self.stream, self.shard) {
-            Some(shard) => Ok(find(shard, self.position, state, rows)?.map(Reply::RecordPosition)),
-            None => Ok(Err(Refusal::NoSuchShard)),
+        let Some((lineage, shard)) = state.shard(self.stream, self.shard) else { return Ok(Err(Refusal::NoSuchShard)) };
+        if let ShardPosition::Since { created_ms } = self.position
+            && let Some(segment) = first_segment(lineage, shard, |segment| segment.last_created_ms >= created_ms)
+        {
+            let query = ArchivedQuery::Since { created_ms };
+            return Ok(Ok(Reply::InArchive(Box::new(ArchivedRead { stream: self.stream, segment, query }))));
         }
+        Ok(find((lineage, shard), self.position, state, rows)?.map(Reply::RecordPosition))
     }
 }
 
 impl Read for ReadShard {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> command::Answer {
-        Ok(records(self, state, rows)?.map(|records| Reply::ShardRecords(Box::new(records))))
+        records(self, state, rows)
     }
 }
 
 impl ReadState {
-    fn shard(&self, stream: StreamLabel, shard: ShardId) -> Option<&Shard> {
-        self.parts.streams.get(stream)?.get(shard)
+    fn shard(&self, stream: StreamLabel, shard: ShardId) -> Option<(&Lineage, &Shard)> {
+        self.parts.streams.get(stream).and_then(|lineage| Some((lineage, lineage.get(shard)?)))
     }
 
     /// Returns the sequence number of the shard's last record. For an empty shard, this is one less than its starting
@@ -76,7 +72,12 @@ fn list_shards(state: &ReadState, stream: StreamLabel, after: Option<ShardId>, s
     listed
 }
 
-fn find(shard: &Shard, position: ShardPosition, state: &ReadState, rows: &dyn ReadRows) -> Answer<SequenceNumber> {
+fn find(
+    (lineage, shard): (&Lineage, &Shard),
+    position: ShardPosition,
+    state: &ReadState,
+    rows: &dyn ReadRows,
+) -> Answer<SequenceNumber> {
     let last = state.last_of(shard);
     // Accept the starting sequence number even if the shard is empty, because DescribeStream returns that number.
     let check_in_shard = |sequence: SequenceNumber| {
@@ -93,7 +94,10 @@ fn find(shard: &Shard, position: ShardPosition, state: &ReadState, rows: &dyn Re
         ShardPosition::End => Ok(last.next()),
         ShardPosition::At(sequence) => check_in_shard(sequence),
         ShardPosition::After(sequence) => check_in_shard(sequence).map(SequenceNumber::next),
-        ShardPosition::Since { created_ms } => Ok(first_record_since(created_ms, shard.starting, last, state, rows)?),
+        ShardPosition::Since { created_ms } => {
+            let first_local = lineage.first_local().min(last.next()).max(shard.starting);
+            Ok(first_record_since(created_ms, first_local, last, state, rows)?)
+        }
     })
 }
 
@@ -149,8 +153,8 @@ fn for_each_record(
     })
 }
 
-fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> Answer<ShardRecords> {
-    let Some(shard) = state.shard(read.stream, read.shard) else { return Ok(Err(Refusal::NoSuchShard)) };
+fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> command::Answer {
+    let Some((lineage, shard)) = state.shard(read.stream, read.shard) else { return Ok(Err(Refusal::NoSuchShard)) };
     if read.from < shard.starting {
         return Ok(Err(Refusal::Trimmed));
     }
@@ -159,59 +163,22 @@ fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> Answer<S
     let Some((table, view)) = table.and_then(|table| Some((table, table.stream_labelled(read.stream)?.view))) else {
         return Ok(Err(Refusal::NoSuchShard));
     };
-    let last = state.last_of(shard);
-    let (mut page, mut next) = (Vec::new(), read.from);
-    let (mut page_bytes, mut scanned_bytes) = (0, 0);
-    let records_max = read.records_max.clamp(1, RECORDS_MAX) as usize;
+    let (last, ending) = (state.last_of(shard), shard.closed.map(|closed| closed.ending));
+    if let Some(segment) = first_segment(lineage, shard, |segment| segment.last >= read.from) {
+        let query = ArchivedQuery::Records { read: read.clone(), key: table.key.clone(), view, ending };
+        return Ok(Ok(Reply::InArchive(Box::new(ArchivedRead { stream: read.stream, segment, query }))));
+    }
+    let mut page = PageBuilder::new(read, &table.key, view);
     if read.from <= last {
-        for_each_record(read.from, last, state, rows, &mut |record, stored_bytes| {
-            let record = stream_record(record, &table.key, view)?;
-            scanned_bytes += stored_bytes;
-            page_bytes += record.size_bytes;
-            if !page.is_empty() && page_bytes > RECORDS_BYTES_MAX {
-                return Ok(ControlFlow::Break(()));
-            }
-            next = record.sequence.next();
-            page.push(record);
-            let is_full = page.len() >= records_max || scanned_bytes >= SCANNED_BYTES_MAX;
-            Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        if page.is_empty() {
-            return Err(ReadError::damaged("change log", "a record is missing"));
-        }
+        for_each_record(read.from, last, state, rows, &mut |record, stored_bytes| page.push(record, stored_bytes))?;
     }
-    let is_end = shard.closed.is_some() && next > last;
-    Ok(Ok(ShardRecords { records: page, next: (!is_end).then_some(next) }))
+    let page = page.finish(ending);
+    if read.from <= last && page.records.is_empty() {
+        return Err(ReadError::damaged("change log", "a record is missing"));
+    }
+    Ok(Ok(Reply::ShardRecords(Box::new(page))))
 }
 
-fn stream_record(record: ChangeRecord, key: &KeySchema, view: StreamView) -> Result<StreamRecord, ReadError> {
-    let ChangeRecord { sequence, kind, by, created_ms, old_image, new_image, .. } = record;
-    let image = new_image.as_ref().or(old_image.as_ref());
-    let keys = keys_of(
-        image.ok_or_else(|| ReadError::damaged("change record", "it has neither an old nor a new image"))?,
-        key,
-    )?;
-    let (shows_old, shows_new) = match view {
-        StreamView::KeysOnly => (false, false),
-        StreamView::NewImage => (false, true),
-        StreamView::OldImage => (true, false),
-        StreamView::NewAndOldImages => (true, true),
-    };
-    let (old_image, new_image) = (old_image.filter(|_| shows_old), new_image.filter(|_| shows_new));
-    let mut size_bytes = 0;
-    for encoded in [Some(&keys), old_image.as_ref(), new_image.as_ref()].into_iter().flatten() {
-        size_bytes += size::item_size_encoded(encoded)? as u64;
-    }
-    Ok(StreamRecord { sequence, kind, by, created_ms, keys, old_image, new_image, size_bytes })
-}
-
-/// Returns the key attributes of the encoded item `image`, in the item encoding.
-fn keys_of(image: &Bytes, key: &KeySchema) -> Result<Bytes, RowError> {
-    let mut item = Item::new();
-    for attribute in [Some(&key.hash), key.range.as_ref()].into_iter().flatten() {
-        if let Some(value) = row::get_item_attribute(image, &attribute.name)? {
-            item.insert(attribute.name.clone(), value);
-        }
-    }
-    Ok(row::item_encoding(&item).into())
+fn first_segment(lineage: &Lineage, shard: &Shard, matches: impl Fn(&StreamSegment) -> bool) -> Option<StreamSegment> {
+    lineage.segments().iter().find(|segment| segment.shard == shard.id && matches(segment)).copied()
 }

@@ -2,7 +2,7 @@
 //! rolls them over and drops them.
 //!
 //! Guarantees: a stream has at most one open shard per partition. Closing a shard and opening its child is one atomic
-//! step. All records of a listed shard are retained.
+//! step. All records of a listed shard are retained, in the change log or in the archive.
 
 use crate::{
     command::Write,
@@ -16,7 +16,7 @@ use stator_catalog::{PartitionDescription, StreamLabel, TableDescription};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
 use stator_commands::{
     resize::Drain,
-    streams::{LocalShard, MaintainStreams, shard_tail},
+    streams::{AddSegment, LocalShard, MaintainStreams, StreamsChange, shard_tail},
 };
 use stator_format::first_version;
 use stator_item::PartitionId;
@@ -37,7 +37,14 @@ impl Write for MaintainStreams {
     /// Raft entry is applied.
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let is_anything_due = reading.state().are_streams_due(self.roll_before_ms, self.drop_before_ms);
-        Ok(ctx.done(Ok(is_anything_due.then_some(PartChange::Streams(*self)))))
+        Ok(ctx.done(Ok(is_anything_due.then_some(PartChange::Streams(StreamsChange::Maintain(*self))))))
+    }
+}
+
+impl Write for AddSegment {
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let is_next = reading.state().parts.streams.is_next(self, reading.state().last_change());
+        Ok(ctx.done(Ok(is_next.then_some(PartChange::Streams(StreamsChange::AddSegment(*self))))))
     }
 }
 
@@ -86,14 +93,48 @@ impl Streams {
         self.0.values().any(|lineage| open_shards(lineage).next().is_some())
     }
 
-    /// Returns the first and last sequence number of each stream that has records. Each range is contiguous, because a
-    /// shard starts right after its parent.
+    /// Returns the first and last sequence number of each stream's records in the change log. Each range is contiguous,
+    /// because a shard starts right after its parent.
     pub(crate) fn ranges(&self, last_change: SequenceNumber) -> impl Iterator<Item = (SequenceNumber, SequenceNumber)> {
         self.0.values().filter_map(move |lineage| {
-            let first = lineage.shards().first()?.starting;
+            let first = lineage.first_local();
             let last = lineage.shards().last()?.closed.map_or(last_change, |closed| closed.ending);
             (first <= last).then_some((first, last))
         })
+    }
+
+    /// Returns whether the segment starts with the oldest stream record in the log, and ends within its shard. So
+    /// archived records always leave the start of the log, and never a range before one of its gaps.
+    fn is_next(&self, AddSegment { stream, segment }: &AddSegment, last_change: SequenceNumber) -> bool {
+        let oldest =
+            self.0.iter().find_map(|(label, lineage)| Some((label, lineage.local_shards(last_change).next()?)));
+        oldest.is_some_and(|(label, (shard, first, last))| {
+            (label, shard.id, first) == (stream, segment.shard, segment.first) && (first..=last).contains(&segment.last)
+        })
+    }
+
+    /// Rolls over the non-empty shards opened before `roll_before_ms`, and drops the shards closed before
+    /// `drop_before_ms`.
+    fn maintain(
+        &mut self,
+        MaintainStreams { roll_before_ms, drop_before_ms }: MaintainStreams,
+        at: &mut ApplyContext<'_>,
+    ) {
+        let streams = self.0.clone();
+        for (label, before) in streams.iter() {
+            let mut lineage = before.clone();
+            let due = open_shards(before).filter(|shard| is_roll_due(shard, roll_before_ms, at.progress));
+            for shard in due {
+                roll(shard, at, &mut lineage);
+            }
+            lineage.drop_closed_before(drop_before_ms);
+            if lineage.shards().is_empty() {
+                Arc::make_mut(&mut self.0).remove(label);
+                at.delete(tag::STREAM, &label.0.to_be_bytes());
+            } else if lineage != *before {
+                self.put(*label, lineage, at);
+            }
+        }
     }
 
     fn close_stream(&mut self, label: StreamLabel, at: &mut ApplyContext<'_>) {
@@ -122,7 +163,7 @@ impl Streams {
 impl Part for Streams {
     const TAGS: &'static [u8] = &[tag::STREAM];
     const HAS_CURSOR: bool = false;
-    type Change = MaintainStreams;
+    type Change = StreamsChange;
     type InFlight = ();
     type Read = Streams;
 
@@ -136,26 +177,14 @@ impl Part for Streams {
         self.clone()
     }
 
-    /// Rolls over the non-empty shards opened before `roll_before_ms`, and drops the shards closed before
-    /// `drop_before_ms`.
-    fn apply(
-        &mut self,
-        MaintainStreams { roll_before_ms, drop_before_ms }: MaintainStreams,
-        at: &mut ApplyContext<'_>,
-    ) {
-        let streams = self.0.clone();
-        for (label, before) in streams.iter() {
-            let mut lineage = before.clone();
-            let due = open_shards(before).filter(|shard| is_roll_due(shard, roll_before_ms, at.progress));
-            for shard in due {
-                roll(shard, at, &mut lineage);
-            }
-            lineage.drop_closed_before(drop_before_ms);
-            if lineage.shards().is_empty() {
-                Arc::make_mut(&mut self.0).remove(label);
-                at.delete(tag::STREAM, &label.0.to_be_bytes());
-            } else if lineage != *before {
-                self.put(*label, lineage, at);
+    fn apply(&mut self, change: StreamsChange, at: &mut ApplyContext<'_>) {
+        match change {
+            StreamsChange::Maintain(command) => self.maintain(command, at),
+            StreamsChange::AddSegment(command) => {
+                let lineage = self.get(command.stream).filter(|_| self.is_next(&command, at.progress.last_change));
+                let Some(mut lineage) = lineage.cloned() else { return };
+                lineage.add_segment(command.segment);
+                self.put(command.stream, lineage, at);
             }
         }
     }
@@ -181,11 +210,10 @@ impl Part for Streams {
         labels.into_iter().for_each(|label| self.close_stream(label, at));
     }
 
-    /// Returns the sequence number up to which the change log may be trimmed, because no retained shard contains those
-    /// records.
+    /// Returns the sequence number up to which the change log may be trimmed, because no shard needs those records
+    /// there.
     fn consumed_up_to(&self) -> Option<SequenceNumber> {
-        let starting = self.0.values().filter_map(|lineage| lineage.shards().first()).map(|shard| shard.starting);
-        starting.min().map(|starting| SequenceNumber(starting.0.saturating_sub(1)))
+        self.ranges(SequenceNumber(u64::MAX)).map(|(first, _)| SequenceNumber(first.0.saturating_sub(1))).min()
     }
 
     fn split(&self, at: &Split) -> (Streams, Streams) {

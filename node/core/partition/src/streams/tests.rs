@@ -1,8 +1,8 @@
 //! Tests of a partition's streams: the records in shards, and how shards are opened, rolled over, closed and dropped.
 
 mod limits;
+mod segments;
 
-use super::*;
 use crate::testing::{Leader, STREAM, command, item, show_item, table};
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -194,6 +194,7 @@ impl Node {
             effects_memory: Arc::default(),
             disk_reads: crate::DiskReads::default(),
             claims: Arc::default(),
+            stream_archive: Arc::default(),
             failure: Arc::default(),
         };
         Node { id, deps, clock, disk, network }

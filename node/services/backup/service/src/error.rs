@@ -20,7 +20,8 @@ pub enum ArchiveError {
     #[error(
         "{location} is not the archive that this cluster has written to: all nodes need the same --archive. If it \
          has moved, copy all of \
-         its files; if it is lost, delete all backups with `stator backup delete` and disable point-in-time recovery"
+         its files; if it is lost, delete all backups with `stator backup delete`, disable point-in-time recovery, and \
+         run `stator tables drop-streams --lost-archive`"
     )]
     Mismatch { location: String },
     #[error(

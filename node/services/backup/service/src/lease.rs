@@ -154,7 +154,8 @@ impl Lease<'_> {
 
     /// Whether the cluster uses its archive, and so has to hold the lease.
     pub fn is_needed(self, catalog: &Catalog) -> bool {
-        self.applies() && !(catalog.archive.chains.is_empty() && catalog.archive.schedules.is_empty())
+        let inventory = &catalog.archive;
+        self.applies() && (inventory.has_files() || !inventory.chains.is_empty() || !inventory.schedules.is_empty())
     }
 
     /// Registers this process in the catalog and reads the archive's lease file. If `is_leader`, also renews the lease

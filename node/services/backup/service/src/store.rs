@@ -154,7 +154,7 @@ impl Store {
     }
 
     /// Fetches, verifies and decrypts a file, then decodes its records with `read`.
-    pub(crate) async fn read_file<T: Send + 'static>(
+    pub async fn read_file<T: Send + 'static>(
         &self,
         (label, file): (String, &File),
         key: &ChainKey,

@@ -222,6 +222,12 @@ impl From<Refusal> for ApiError {
             Refusal::NoSuchShard => {
                 ApiError::ResourceNotFound("Requested resource not found: Shard does not exist".into())
             }
+            // The reason may name the archive's location, which is not for clients. The node logs it.
+            Refusal::ArchiveUnreadable(_) => ApiError::Internal(
+                "The stream records are in the cluster's archive, which is unavailable or has lost their file. Later \
+                 records can still be read. An operator finds the cause with `stator status`"
+                    .into(),
+            ),
             Refusal::Trimmed => ApiError::TrimmedDataAccess,
             Refusal::StaleEpoch { .. }
             | Refusal::Retired { .. }

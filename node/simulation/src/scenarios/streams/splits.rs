@@ -27,7 +27,7 @@ async fn write_all(ctx: &ScenarioContext, v: usize) {
 }
 
 /// Lists the stream's shards with the further request members `more`, following all pages.
-async fn shards(ctx: &ScenarioContext, stream: &Json, more: Json) -> Vec<Json> {
+pub(super) async fn shards(ctx: &ScenarioContext, stream: &Json, more: Json) -> Vec<Json> {
     let (mut request, mut found) = (with(stream.clone(), more), Vec::new());
     loop {
         let page = request_ok(ctx, Operation::DescribeStream, request.clone()).await["StreamDescription"].take();
@@ -77,7 +77,7 @@ async fn values(ctx: &ScenarioContext, stream: &Json) -> Vec<Vec<Json>> {
 }
 
 /// The sequence numbers of the records that tails have returned, by encoded key.
-type Tailed = BTreeMap<Vec<u8>, Vec<u64>>;
+pub(super) type Tailed = BTreeMap<Vec<u8>, Vec<u64>>;
 
 fn tail_deps(ctx: &ScenarioContext, id: NodeId) -> TailDeps {
     let node = ctx.cluster.node(id).expect("the node is running");
@@ -86,7 +86,12 @@ fn tail_deps(ctx: &ScenarioContext, id: NodeId) -> TailDeps {
 }
 
 /// Tails the stream until it has `count` records or is idle. Returns the position from which to resume.
-async fn tail(ctx: &ScenarioContext, from: TailFrom, count: u64, tailed: &mut Tailed) -> Result<TailFrom, TailError> {
+pub(super) async fn tail(
+    ctx: &ScenarioContext,
+    from: TailFrom,
+    count: u64,
+    tailed: &mut Tailed,
+) -> Result<TailFrom, TailError> {
     let deps = tail_deps(ctx, TABLE_NODES[1]);
     let mut tail = Tail::start(&deps, TABLE, from, count).await?;
     while let Ok(Some(read)) = timeout(Duration::from_secs(2), tail.next()).await {

@@ -55,7 +55,7 @@ fn records_leave_a_node_near_its_stream_quota_for_one_that_has_room() {
 fn retired_partition_moves_only_off_a_full_disk() {
     let moves = |disks| given("aaaa", "213").with_stream_gib(&[9]).after_split().with_disks(disks).moves();
     assert_eq!(moves(&[86, 50, 50, 50]), ["move 1 1>4 Disk"]);
-    assert_eq!(moves(&[86, 50, 50, 70]), NONE, "its records do not fit");
+    assert_eq!(moves(&[86, 50, 50, 84]), NONE, "its records do not fit");
     assert_eq!(moves(&[50, 50, 50, 0]), NONE);
 }
 
