@@ -16,7 +16,7 @@ use crate::{
 };
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
-use stator_environment::{Family, Register};
+use stator_environment::{Family, KeyRange, Register};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_replica::StreamArchive;
 use std::{
@@ -129,7 +129,7 @@ impl Monitor {
 
     async fn measure_periodically(&self) {
         let (host, environment) = (&*self.host, &self.host.deps.environment);
-        let (mut growth, mut trimmed_at) = (forecast::Growth::default(), Duration::ZERO);
+        let (mut growth, mut trimmed_at, mut small_ranges) = (forecast::Growth::default(), Duration::ZERO, Vec::new());
         loop {
             let mut sizes = measure_all(host).await;
             if self.is_too_uncertain(&sizes) {
@@ -147,7 +147,7 @@ impl Monitor {
             self.publish(&sizes, forecast.unwrap_or_default());
             if now.saturating_sub(trimmed_at) >= 10 * host.settings.measure_interval {
                 trimmed_at = now;
-                self.free_trimmed(&sizes).await;
+                self.free_trimmed(&sizes, &mut small_ranges).await;
             }
             environment.sleep(host.settings.measure_interval).await;
         }
@@ -190,20 +190,22 @@ impl Monitor {
     }
 
     /// Compacts the records that have expired or moved to the archive, if RocksDB has not done so in time. The quota
-    /// does not count them.
-    async fn free_trimmed(&self, sizes: &Sizes) {
+    /// does not count them. `small_ranges` are those of the last call that found little, so an idle node reads nothing.
+    async fn free_trimmed(&self, sizes: &Sizes, small_ranges: &mut Vec<(Family, KeyRange)>) {
         let (deps, quota_bytes) = (&self.host.deps, self.host.settings.stream_quota_bytes);
         if sizes.values().all(|measured| measured.shards.is_empty()) || deps.compaction_lock.try_lock().is_err() {
             return;
         }
         let ranges: Vec<_> = sizes.values().map(|measured| (Family::Changes, measured.trimmed.clone())).collect();
-        let rows = deps.rows.clone();
-        let large = deps.environment.blocking(move || {
-            let bytes: u64 = ranges.iter().map(|(family, range)| rows.size(*family, range)).sum();
-            (bytes > quota_bytes / SLACK_DIVISOR).then_some(ranges)
-        });
-        if let Some(ranges) = large.await.flatten() {
+        if ranges == *small_ranges {
+            return;
+        }
+        let (rows, sized) = (deps.rows.clone(), ranges.clone());
+        let sum = move || sized.iter().map(|(family, range)| rows.size(*family, range)).sum::<u64>();
+        if deps.environment.blocking(sum).await.is_some_and(|bytes| bytes > quota_bytes / SLACK_DIVISOR) {
             stator_replica::compact_removed(deps, ranges);
+        } else {
+            *small_ranges = ranges;
         }
     }
 
