@@ -195,7 +195,7 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::ForgetRequestTokens => scenarios::RETRY_AFTER_RESIZE,
         Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
         Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
-        Mutant::DeliverToFirstSuccessor => scenarios::INDEX_SPLITS_DURING_DELIVERY,
+        Mutant::DeliverByToken => scenarios::INDEX_MERGES_DURING_DELIVERY,
         _ => return archive_scenario_for(mutant),
     })
 }

@@ -87,13 +87,9 @@ impl<'s> Source<'s> {
         let (Some(index), Some(feed)) = (table.global_index_by_id(index), state.feeds.get(&index).copied()) else {
             return Ok(None);
         };
-        let first = state.contiguous_from;
-        let last = state.last_change;
+        // The replicas cannot be compared if the index replica lacks records that the table replica has trimmed.
         let position = |(receiver, _): &Stored<'_>| {
-            let position = receiver.position(state, feed.start_sequence)?;
-            // The replicas cannot be compared if the index replica is ahead of the table replica, or if it lacks
-            // records that the table replica has already trimmed.
-            (position <= last && position.next() >= first).then_some(position)
+            receiver.position(state, feed).filter(|position| position.next() >= state.contiguous_from)
         };
         let positions = receivers.iter().map(position).collect();
         let mut source = Source { state, rows: *rows, table, index, feed, positions, pending_items: BTreeMap::new() };

@@ -2,8 +2,11 @@
 
 use stator_catalog::{TableDescription, TokenRange};
 use stator_changelog::SequenceNumber;
-use stator_commands::{global_indexes::Backfill, items::IndexCount};
-use stator_item::{PartitionId, TableId, Token};
+use stator_commands::{
+    global_indexes::{Backfill, Positions, Received},
+    items::IndexCount,
+};
+use stator_item::{PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// The parts of a partition's applied state that determine which rows it must have.
@@ -35,8 +38,8 @@ pub struct Summary<'s> {
     pub last_change: SequenceNumber,
     /// In a table partition: the global indexes to which it sends its changes.
     pub feeds: BTreeMap<TableId, FeedSummary<'s>>,
-    /// In a global index partition: the last change record received for each range of the table, in token order.
-    pub received: Vec<(TokenRange, SequenceNumber)>,
+    /// In a global index partition: the last change record received for each range of the table.
+    pub received: &'s Received,
 }
 
 /// A table partition's saved progress for one global index.
@@ -46,21 +49,26 @@ pub struct FeedSummary<'s> {
     pub start_sequence: SequenceNumber,
     /// Progress of indexing the items that existed before the index.
     pub backfill: &'s Backfill,
+    /// Every partition of the index has its changes up to this record.
+    pub cursor: SequenceNumber,
+    /// Where the last delivery to each range of the index has ended, as of `cursor`.
+    pub delivered: &'s Positions,
 }
 
 impl Summary<'_> {
-    /// Returns the last change record that this index partition has received from the table partition `source`, whose
-    /// feed began after `start`. Returns `None` if it may still lack changes of the source's predecessors.
-    pub(crate) fn position(&self, source: &Summary<'_>, start: SequenceNumber) -> Option<SequenceNumber> {
-        let overlapping = || self.received.iter().filter(|(known, _)| known.intersection(&source.tokens).is_some());
-        // The first token for which the index partition is not known to have reached `start`, if there is one.
-        let mut behind = Some(source.tokens.first);
-        for (known, up_to) in overlapping() {
-            if *up_to >= start && behind.is_some_and(|token| known.contains(token)) {
-                behind = (known.last < source.tokens.last).then(|| Token(known.last.0 + 1));
-            }
-        }
-        let position = overlapping().map(|(_, up_to)| *up_to).fold(start, SequenceNumber::max);
-        (behind.is_none() || !source.has_predecessors).then_some(position)
+    /// Returns the change record of the table partition `source` up to which this replica of an index partition has all
+    /// changes. Returns `None` if it has changes that the replica of `source` lacks, or may still lack changes of the
+    /// source's predecessors.
+    pub(crate) fn position(&self, source: &Summary<'_>, feed: FeedSummary<'_>) -> Option<SequenceNumber> {
+        let known = self.received.of_source(source.tokens, feed.start_sequence);
+        let has_predecessors_changes =
+            !source.has_predecessors || self.received.has_reached(source.tokens, self.tokens, feed.start_sequence);
+        // If the replica has the last delivery before the cursor, no later record up to the cursor concerns it.
+        let position = |(tokens, delivered): (TokenRange, SequenceNumber)| match known.lowest(tokens) {
+            lowest if lowest >= delivered => lowest.max(feed.cursor),
+            lowest => lowest,
+        };
+        let lowest = feed.delivered.ranges(self.tokens).into_iter().map(position).min();
+        lowest.filter(|_| has_predecessors_changes && known.highest(self.tokens) <= source.last_change)
     }
 }

@@ -1,8 +1,10 @@
 //! Commands that carry changes from a table's partition (the *source*) to the partitions of a global index (the
 //! *receivers*), and the [`Session`] that puts them in order.
 
+mod positions;
 mod session;
 
+pub use positions::{Positions, Received, TokenMap};
 pub use session::{Receiver, Session, SessionError};
 
 use crate::{capacity::Units, command::impl_ask};
@@ -13,7 +15,7 @@ use stator_changelog::SequenceNumber;
 use stator_format::first_version;
 use stator_item::{TableId, Timestamp, Token, key};
 use stator_rows::global_index::IndexRow;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// A batch of index row changes that one table partition sends to one index partition. It contains all changes for that
 /// index partition with sequence numbers in (`after`, `up_to`].
@@ -26,7 +28,7 @@ pub struct Delivery {
     /// The change log position at which the table partition learned of the index. An index partition that has received
     /// nothing from this table partition expects changes from here on.
     pub start_sequence: SequenceNumber,
-    /// This batch covers the table partition's change records after this sequence number.
+    /// The end of the previous batch for this index partition, or `start_sequence` if there was none.
     pub after: SequenceNumber,
     /// The sequence number of the last change record that this batch covers.
     pub up_to: SequenceNumber,
@@ -40,7 +42,8 @@ pub struct Delivery {
 /// An index partition's reply to a [`Delivery`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DeliveryReply {
-    /// The index partition has all changes from the sending table partition up to this sequence number.
+    /// The index partition's position in the sender's change log. It is below the delivery's `after` if changes are
+    /// missing, and above its `up_to` if the index partition already has later ones.
     pub up_to: SequenceNumber,
     /// The write capacity that the changes consumed, excluding backfill rows. Set only on the node that evaluated the
     /// command.
@@ -75,6 +78,8 @@ pub enum Backfill {
 pub struct Feed {
     /// The change log position at which the table partition learned of the index.
     pub start_sequence: SequenceNumber,
+    /// Where the last delivery to each range of the index has ended, as saved with the cursor.
+    pub delivered: Arc<Positions>,
     /// The batch starts after this sequence number: `changes` has all index changes from here up to `up_to`.
     pub after: SequenceNumber,
     /// The last change record that the batch covers.
@@ -131,13 +136,20 @@ pub struct MoveFeed {
     pub to: SequenceNumber,
     /// The backfill progress that all partitions of the index have received.
     pub backfill: Backfill,
+    /// Where the last delivery has ended, for the ranges of the index that got one since the previous save.
+    pub delivered: Positions,
 }
 
 impl MoveFeed {
+    /// Returns the command that saves this progress, without any deliveries.
+    pub fn new(index: TableId, to: SequenceNumber, backfill: Backfill) -> MoveFeed {
+        MoveFeed { index, to, backfill, delivered: Positions::default() }
+    }
+
     /// Returns the command that makes a retired partition give up its undelivered changes for a deleted index. Such a
     /// partition takes no table description, which is how the others learn of the deletion.
     pub fn release(index: TableId) -> MoveFeed {
-        MoveFeed { index, to: SequenceNumber(u64::MAX), backfill: Backfill::Done }
+        MoveFeed::new(index, SequenceNumber(u64::MAX), Backfill::Done)
     }
 }
 

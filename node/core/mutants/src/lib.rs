@@ -323,8 +323,8 @@ mutants! {
     FinishFirstSuccessorOnly = "finish-first-successor-only",
     /// Injected bug: a partition sends changes to a global index before its predecessors have sent theirs.
     DeliverBeforePredecessor = "deliver-before-predecessor",
-    /// Injected bug: after an index partition has split, its deliveries go to the left successor only.
-    DeliverToFirstSuccessor = "deliver-to-first-successor",
+    /// Injected bug: the successor of two merged index partitions gets the deliveries that were meant for either.
+    DeliverByToken = "deliver-by-token",
     /// Injected bug: a partition that a restore has built keeps its Raft log, so its other replicas get no snapshot.
     BuildWithoutLogPurge = "build-without-log-purge",
     /// Injected bug: a partition that a restore has built does not send its items to the global indexes.

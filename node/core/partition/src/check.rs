@@ -5,7 +5,7 @@ mod tests;
 
 pub use stator_check::{CheckReport, FINDINGS_MAX, IndexComparison};
 
-use crate::{change_log, resize, state::PartitionState};
+use crate::{change_log, global_indexes::IndexFeed, resize, state::PartitionState};
 use stator_check::{FeedSummary, Summary};
 use stator_item::TableId;
 use stator_rows::{ReadError, ReadRows};
@@ -49,7 +49,8 @@ fn has_items(state: &PartitionState) -> bool {
 fn summary(state: &PartitionState) -> Summary<'_> {
     let feed = |index| {
         let feed = state.parts.feeds.get(index)?;
-        Some((index, FeedSummary { start_sequence: feed.start_sequence, backfill: &feed.backfill }))
+        let IndexFeed { start_sequence, cursor, backfill, delivered } = feed;
+        Some((index, FeedSummary { start_sequence: *start_sequence, cursor: *cursor, backfill, delivered }))
     };
     Summary {
         partition: state.partition(),
@@ -65,6 +66,6 @@ fn summary(state: &PartitionState) -> Summary<'_> {
         contiguous_from: change_log::contiguous_from(state),
         last_change: state.last_change(),
         feeds: state.feeds().filter_map(feed).collect(),
-        received: state.parts.received.ranges().collect(),
+        received: &state.parts.received.0,
     }
 }

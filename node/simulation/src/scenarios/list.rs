@@ -457,8 +457,12 @@ scenarios! {
     SPLIT_DURING_READS = "split-during-reads", resized_requests::split_during_reads;
     /// After a split and after a merge, the successors can reach a global index before their predecessors can.
     INDEX_SUCCESSOR_AHEAD = "index-successor-ahead", resized_indexes::successor_ahead;
-    /// An index partition splits while an empty delivery is on its way to it.
+    /// An index partition splits while a delivery is on its way to it.
     INDEX_SPLITS_DURING_DELIVERY = "index-splits-during-delivery", resized_indexes::index_splits_during_delivery;
+    /// Two index partitions merge while the deliveries of one batch are on their way to them.
+    INDEX_MERGES_DURING_DELIVERY = "index-merges-during-delivery", resized_indexes::index_merges_during_delivery;
+    /// One of two index partitions has no majority, while the other splits and must stay up to date.
+    INDEX_PARTITION_DOWN = "index-partition-down", resized_indexes::index_partition_down;
     /// A global index is deleted while a retired partition still has changes for it.
     INDEX_DELETED_AFTER_SPLIT = "index-deleted-after-split", resized_indexes::index_deleted_after_split;
     /// The first attempt of a delivery to a global index arrives after a later delivery.

@@ -10,7 +10,7 @@ use crate::network::NetworkConditions;
 use serde_json::json;
 use stator_catalog::{Catalog, Resizes};
 use stator_dynamodb_api::Operation;
-use stator_item::{NodeId, PartitionId, TableId, Token};
+use stator_item::{KeyPart, NodeId, Number, PartitionId, TableId, Token};
 use std::{ops::Range, time::Duration};
 
 const TABLE: &str = "indexed";
@@ -45,10 +45,13 @@ fn run_with_index(
     })
 }
 
+fn indexed_item(n: u32) -> serde_json::Value {
+    with(key(&format!("key {n}")), json!({"n": number(n)}))
+}
+
 async fn put_indexed(ctx: &ScenarioContext, numbers: Range<u32>) {
     for n in numbers {
-        let item = with(key(&format!("key {n}")), json!({"n": number(n)}));
-        request_ok(ctx, Operation::PutItem, json!({"TableName": TABLE, "Item": item})).await;
+        request_ok(ctx, Operation::PutItem, json!({"TableName": TABLE, "Item": indexed_item(n)})).await;
     }
 }
 
@@ -104,24 +107,67 @@ pub(super) fn successor_ahead(seed: u64) -> ScenarioResult {
     })
 }
 
-/// An index partition splits while an empty delivery, which only advances its position, is on its way. Both successors
-/// must accept the deliveries that follow.
 pub(super) fn index_splits_during_delivery(seed: u64) -> ScenarioResult {
+    resize_during_delivery(seed, false)
+}
+
+pub(super) fn index_merges_during_delivery(seed: u64) -> ScenarioResult {
+    resize_during_delivery(seed, true)
+}
+
+/// An index is resized while a batch with rows for both its halves is on its way. Both must get their rows, and accept
+/// the deliveries that follow.
+fn resize_during_delivery(seed: u64, is_merge: bool) -> ScenarioResult {
     run_with_index(seed, async |ctx, index| {
-        let mut result = ScenarioResult::default();
-        let source = NodeId(1);
+        let (mut result, source) = (ScenarioResult::default(), NodeId(1));
+        assert!(!is_merge || ctx.split(index, Token::MIN).await, "timed out splitting the index");
         ctx.make_leader(ctx.partition_of("any"), source).await;
         INDEX_NODES.into_iter().for_each(|node| ctx.cluster.network.cut(source, node));
         // The catalog needs a new leader if the source's node was its leader.
         tokio::time::sleep(ELECTED_WITHIN).await;
-        let put = json!({"TableName": TABLE, "Item": key("not in the index")});
-        ctx.ask(source, Operation::PutItem, put, LONG_TIMEOUT).await;
+        let puts: Vec<_> = (0..16).map(|n| json!({"Put": {"TableName": TABLE, "Item": indexed_item(n)}})).collect();
+        ctx.ask(source, Operation::TransactWriteItems, json!({"TransactItems": puts}), LONG_TIMEOUT).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert!(ctx.split(index, Token::MIN).await, "timed out splitting the index");
+        let is_done = if is_merge { ctx.merge(index, Token::MIN).await } else { ctx.split(index, Token::MIN).await };
+        assert!(is_done, "timed out resizing the index");
         ctx.cluster.network.heal_all();
         tokio::time::sleep(DELIVERED_WITHIN).await;
+        put_indexed(ctx, 16..32).await;
+        result.record(check_entries(ctx, 32).await);
+        result
+    })
+}
+
+/// One half of an index has no majority. The other half must get each change within a second, also after it has split,
+/// and the first must get all of its own when it is back.
+pub(super) fn index_partition_down(seed: u64) -> ScenarioResult {
+    run_with_index(seed, async |ctx, index| {
+        let (mut result, table) = (ScenarioResult::default(), ctx.table);
+        assert!(ctx.split(index, Token::MIN).await, "timed out splitting the index");
+        ctx.table = index;
+        ctx.move_to("any", [3, 1, 2]).await;
+        ctx.table = table;
+        let available = Token::of(&KeyPart::String("any".into()));
+        let is_available =
+            |n: &u32| Token::of(&KeyPart::Number(Number::from_u64((*n).into()))).0 >> 63 == available.0 >> 63;
+        stop_index(ctx);
         put_indexed(ctx, 0..16).await;
-        result.record(check_entries(ctx, 16).await);
+        tokio::time::sleep(ELECTED_WITHIN).await;
+        for n in 16..48 {
+            assert!(n != 32 || ctx.split(index, available).await, "timed out splitting the available half");
+            put_indexed(ctx, n..n + 1).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if is_available(&n) {
+                let query = json!({
+                    "TableName": TABLE, "IndexName": "by-n", "KeyConditionExpression": "n = :n",
+                    "ExpressionAttributeValues": {":n": number(n)},
+                });
+                let found = request_ok(ctx, Operation::Query, query).await;
+                result.record(check_eq(&format!("entries of item {n}"), &found["Count"], &json!(1)));
+            }
+        }
+        start_index(ctx, &mut result).await;
+        result.record(check_entries(ctx, 48).await);
         result
     })
 }

@@ -4,15 +4,15 @@
 //!
 //! Guarantees:
 //! - Each delivery to an index partition continues from the previous one.
-//! - The cursor advances only to a position that every index partition has reached, including those without recent
-//!   changes.
+//! - The cursor advances only to a position up to which every index partition has its changes.
+//! - An index partition gets no delivery for changes that do not concern it, except for its first one.
 //! - A backfill page counts as delivered only if every index partition that gets one of its rows accepted it.
 //! - The backfill is done only when all changes made before its last page was read are delivered too.
 //!
 //! One batch is in flight at a time. When the table partition's leader changes, the new leader starts a new `Session`
 //! at the saved cursor.
 
-use crate::global_indexes::{Backfill, Delivery, Feed, FeedStatus, MoveFeed, ReadFeed};
+use crate::global_indexes::{Backfill, Delivery, Feed, FeedStatus, MoveFeed, Positions, ReadFeed};
 use stator_catalog::TokenRange;
 use stator_changelog::SequenceNumber;
 use stator_item::{PartitionId, TableId, key};
@@ -38,6 +38,9 @@ pub enum SessionError {
     /// An index row could not be routed to any index partition.
     #[error("an index row has an invalid key, or no index partition covers the hash of its partition key")]
     NoReceiver,
+    /// The list of index partitions has both a source and the successor of a merge.
+    #[error("the index's partitions merged while they were being listed")]
+    Overlap,
 }
 
 /// A batch of changes that was sent to the index partitions and awaits their replies.
@@ -53,7 +56,7 @@ struct Batch {
 
 #[derive(Clone, Copy, Debug)]
 struct SentDelivery {
-    after: SequenceNumber,
+    tokens: TokenRange,
     has_page: bool,
 }
 
@@ -62,7 +65,6 @@ struct SentDelivery {
 pub struct Session {
     index: TableId,
     source: TokenRange,
-    start_sequence: SequenceNumber,
     /// The change log position and the backfill progress that are saved in the table partition's state.
     saved: (SequenceNumber, Backfill),
     /// The change record up to which every index partition has received the changes that belong to it.
@@ -71,9 +73,12 @@ pub struct Session {
     /// The table partition's last change log position when the final backfill page was read. Set once that page is
     /// delivered.
     last_page_at: Option<SequenceNumber>,
-    /// For each index partition, the change log position that it has confirmed, if that is beyond the saved position.
-    confirmed: BTreeMap<PartitionId, SequenceNumber>,
+    /// The ends of the deliveries that were confirmed since the last save.
+    unsaved: Positions,
     batch: Option<Batch>,
+    has_finished_batch: bool,
+    /// The ranges of the index that get no more deliveries. Empty unless the session is a [bypass](Session::bypass).
+    skipped: Vec<TokenRange>,
 }
 
 impl Session {
@@ -83,13 +88,14 @@ impl Session {
         Session {
             index,
             source,
-            start_sequence: cursor,
             saved: (cursor, backfill.clone()),
             position: cursor,
             backfill,
             last_page_at: None,
-            confirmed: BTreeMap::new(),
+            unsaved: Positions::default(),
             batch: None,
+            has_finished_batch: false,
+            skipped: Vec::new(),
         }
     }
 
@@ -114,77 +120,88 @@ impl Session {
         ReadFeed { index: self.index, after: Some(self.position), backfill: Some(self.pages_delivered()), bytes_max }
     }
 
-    fn after(&self, receiver: PartitionId) -> SequenceNumber {
-        self.confirmed.get(&receiver).copied().unwrap_or(self.saved.0).max(self.saved.0)
-    }
-
     /// Splits the reply to [`read`](Session::read) into one delivery per affected index partition. The result is empty
-    /// if there are no rows to deliver.
-    pub fn deliver(
-        &mut self,
-        feed: Feed,
-        receivers: &[Receiver],
-    ) -> Result<Vec<(PartitionId, Delivery)>, SessionError> {
+    /// if there are no rows to deliver. `receivers` must be in token order.
+    pub fn deliver(&mut self, feed: Feed, receivers: &[Receiver]) -> Result<Vec<(Receiver, Delivery)>, SessionError> {
         debug_assert_eq!(feed.after, self.position, "the feed must start at the session's position");
         debug_assert!(!self.is_waiting(), "only one batch may be in flight at a time");
-        self.start_sequence = feed.start_sequence;
-        let (page, backfill) = feed.page.unzip();
-        let page = page.unwrap_or_default();
-        let mut deliveries: BTreeMap<PartitionId, Delivery> = BTreeMap::new();
-        let rows = feed.changes.into_iter().map(|row| (row, false)).chain(page.into_iter().map(|row| (row, true)));
-        for (row, of_page) in rows {
-            let (_, token) = key::row_key_token(&row.key).map_err(|_| SessionError::NoReceiver)?;
-            let receiver = receivers.iter().find(|receiver| receiver.tokens.contains(token));
-            let receiver = receiver.ok_or(SessionError::NoReceiver)?.partition;
-            let delivery =
-                deliveries.entry(receiver).or_insert_with(|| self.delivery(self.after(receiver), feed.up_to));
-            if of_page { &mut delivery.page } else { &mut delivery.changes }.push(row);
+        if receivers.windows(2).any(|pair| pair[0].tokens.last >= pair[1].tokens.first) {
+            return Err(SessionError::Overlap);
         }
-        Ok(self.send(deliveries, feed.up_to, backfill.map(|backfill| (backfill, feed.last_change))))
-    }
-
-    /// Returns empty batches for the index partitions that had no recent changes. Sending them advances those
-    /// partitions' change log positions, so that the position saved in the table partition can advance too.
-    pub fn advance_idle_receivers(&mut self, receivers: &[Receiver]) -> Vec<(PartitionId, Delivery)> {
-        let up_to = self.position;
-        let others = receivers.iter().map(|receiver| receiver.partition);
-        let others = others.filter(|receiver| self.after(*receiver) < up_to);
-        let deliveries = others.map(|receiver| (receiver, self.delivery(self.after(receiver), up_to))).collect();
-        self.send(deliveries, up_to, None)
-    }
-
-    fn delivery(&self, after: SequenceNumber, up_to: SequenceNumber) -> Delivery {
-        let (changes, page) = (Vec::new(), Vec::new());
-        Delivery {
+        let Feed { start_sequence, delivered, up_to, changes, last_change, page, .. } = feed;
+        let empty = |Receiver { tokens, .. }: Receiver| Delivery {
             index: self.index,
             source: self.source,
-            start_sequence: self.start_sequence,
-            after,
+            start_sequence,
+            after: delivered.highest(tokens).max(self.unsaved.highest(tokens)).max(start_sequence),
             up_to,
-            changes,
-            page,
+            changes: Vec::new(),
+            page: Vec::new(),
+        };
+        let mut deliveries: BTreeMap<usize, Delivery> = BTreeMap::new();
+        if !self.has_finished_batch {
+            // Each index partition gets one delivery from a successor even if no change concerns it. That shows
+            // `stator check` that a replica of the index has all changes of the predecessors.
+            let is_new = |at: &usize| delivered.lowest(receivers[*at].tokens) < start_sequence;
+            deliveries.extend((0..receivers.len()).filter(is_new).map(|at| (at, empty(receivers[at]))));
         }
-    }
-
-    fn send(
-        &mut self,
-        deliveries: BTreeMap<PartitionId, Delivery>,
-        up_to: SequenceNumber,
-        page: Option<(Backfill, SequenceNumber)>,
-    ) -> Vec<(PartitionId, Delivery)> {
-        let sent = |delivery: &Delivery| SentDelivery { after: delivery.after, has_page: !delivery.page.is_empty() };
-        let waiting = deliveries.iter().map(|(receiver, delivery)| (*receiver, sent(delivery))).collect();
-        self.batch = Some(Batch { up_to, page, waiting });
+        let (page, backfill) = page.unzip();
+        let of_page = page.into_iter().flatten().map(|row| (row, true));
+        for (row, of_page) in changes.into_iter().map(|row| (row, false)).chain(of_page) {
+            let (_, token) = key::row_key_token(&row.key).map_err(|_| SessionError::NoReceiver)?;
+            let at = receivers.partition_point(|receiver| receiver.tokens.last < token);
+            let receiver =
+                receivers.get(at).filter(|one| one.tokens.contains(token)).ok_or(SessionError::NoReceiver)?;
+            let delivery = deliveries.entry(at).or_insert_with(|| empty(*receiver));
+            if of_page { &mut delivery.page } else { &mut delivery.changes }.push(row);
+        }
+        let deliveries = deliveries.into_iter().map(|(at, delivery)| (receivers[at], delivery));
+        let deliveries: Vec<_> = deliveries.filter(|(receiver, _)| !self.skips(receiver.tokens)).collect();
+        let sent = |(receiver, delivery): &(Receiver, Delivery)| {
+            (receiver.partition, SentDelivery { tokens: receiver.tokens, has_page: !delivery.page.is_empty() })
+        };
+        let page = backfill.map(|backfill| (backfill, last_change));
+        self.batch = Some(Batch { up_to, page, waiting: deliveries.iter().map(sent).collect() });
         self.finish_batch();
-        deliveries.into_iter().collect()
+        Ok(deliveries)
     }
 
-    /// Records that an index partition has confirmed all changes up to `up_to`. Fails if its reply shows that it lacks
-    /// earlier changes.
+    /// Returns whether an index partition that has rows in this batch is skipped. If a merge has added tokens to a
+    /// skipped range, they miss this batch, and so are skipped from now on.
+    fn skips(&mut self, tokens: TokenRange) -> bool {
+        let is_skipped = self.skipped.iter().any(|skipped| skipped.intersection(&tokens).is_some());
+        if is_skipped && !self.skipped.contains(&tokens) {
+            self.skipped.push(tokens);
+        }
+        is_skipped
+    }
+
+    /// Returns a second session, which continues after the batch in flight without the index partitions that have not
+    /// confirmed it. It never saves its progress, so this session sends the same changes later.
+    ///
+    /// Returns `None` if no batch is in flight, or during a backfill, when nobody can read the index.
+    pub fn bypass(&self) -> Option<Session> {
+        let batch = self.batch.as_ref().filter(|_| self.backfill == Backfill::Done)?;
+        let skipped = self.skipped.iter().copied().chain(batch.waiting.values().map(|sent| sent.tokens)).collect();
+        Some(Session { position: batch.up_to, batch: None, has_finished_batch: true, skipped, ..self.clone() })
+    }
+
+    /// Returns whether the session skips all of these index partitions.
+    pub fn skips_all(&self, receivers: &[Receiver]) -> bool {
+        let is_skipped = |tokens| self.skipped.iter().any(|skipped| skipped.intersection(tokens).is_some());
+        receivers.iter().all(|receiver| is_skipped(&receiver.tokens))
+    }
+
+    /// Gives up the batch in flight, so that it is read and divided again.
+    pub fn abandon_batch(&mut self) {
+        self.batch = None;
+    }
+
+    /// Records an index partition's reply, which is its position. Fails if that shows that it lacks earlier changes.
     pub fn confirm(&mut self, receiver: PartitionId, up_to: SequenceNumber) -> Result<(), SessionError> {
         let Some(batch) = &mut self.batch else { return Ok(()) };
-        let Some(sent) = batch.waiting.remove(&receiver) else { return Ok(()) };
-        if up_to < sent.after || up_to < batch.up_to {
+        let Some(sent) = batch.waiting.get(&receiver).copied() else { return Ok(()) };
+        if up_to < batch.up_to {
             return Err(SessionError::Gap);
         }
         if sent.has_page && up_to != batch.up_to {
@@ -192,15 +209,15 @@ impl Session {
             // before delivery was restarted. The next batch reads the page again.
             batch.page = None;
         }
-        let known = self.confirmed.entry(receiver).or_default();
-        *known = up_to.max(*known);
+        batch.waiting.remove(&receiver);
+        self.unsaved.raise(sent.tokens, batch.up_to);
         self.finish_batch();
         Ok(())
     }
 
     fn finish_batch(&mut self) {
         if let Some(batch) = self.batch.take_if(|batch| batch.waiting.is_empty() || is(Mutant::AdvanceCursorEarly)) {
-            self.position = batch.up_to;
+            (self.position, self.has_finished_batch) = (batch.up_to, true);
             match batch.page {
                 Some((Backfill::Done, read_at)) => self.last_page_at = Some(read_at),
                 Some((backfill, _)) => self.backfill = backfill,
@@ -214,7 +231,7 @@ impl Session {
 
     /// Returns whether delivery to the index has progressed beyond the state saved in the table partition.
     pub fn is_ahead(&self) -> bool {
-        (self.position, &self.backfill) != (self.saved.0, &self.saved.1)
+        (self.position, &self.backfill) != (self.saved.0, &self.saved.1) || !self.unsaved.is_empty()
     }
 
     /// Returns whether the backfill is done, but the table partition has not saved that yet.
@@ -223,18 +240,17 @@ impl Session {
     }
 
     /// Returns the command that saves how far changes have been delivered to the index. Returns `None` if there is no
-    /// new progress, a batch is in flight, or an index partition has not confirmed the change log position yet (see
-    /// [`advance_idle_receivers`](Session::advance_idle_receivers)).
-    pub fn save(&self, receivers: &[Receiver]) -> Option<MoveFeed> {
-        let has_confirmed = |receiver: &Receiver| self.after(receiver.partition) >= self.position;
-        let can_save = self.is_ahead() && self.batch.is_none() && receivers.iter().all(has_confirmed);
-        let command = MoveFeed { index: self.index, to: self.position, backfill: self.backfill.clone() };
+    /// new progress, a batch is in flight, or the session skips index partitions.
+    pub fn save(&self) -> Option<MoveFeed> {
+        let can_save = self.is_ahead() && self.batch.is_none() && self.skipped.is_empty();
+        let (backfill, delivered) = (self.backfill.clone(), self.unsaved.clone());
+        let command = MoveFeed { index: self.index, to: self.position, backfill, delivered };
         (can_save || is(Mutant::AdvanceCursorEarly)).then_some(command)
     }
 
     /// Records that the command returned by [`save`](Session::save) was applied.
     pub fn saved(&mut self) {
         self.saved = (self.position, self.backfill.clone());
-        self.confirmed.retain(|_, confirmed| *confirmed > self.position);
+        self.unsaved = Positions::default();
     }
 }

@@ -99,7 +99,7 @@ fn indexed() -> TableDescription {
 }
 
 fn move_feed(to: u64) -> Command {
-    MoveFeed { index: GLOBAL, to: SequenceNumber(to), backfill: Backfill::Done }.into()
+    MoveFeed::new(GLOBAL, SequenceNumber(to), Backfill::Done).into()
 }
 
 #[test]

@@ -32,8 +32,9 @@ impl Write for Delivery {
 }
 
 /// Evaluates a batch of index changes. The reply contains the last change record that the index partition now has from
-/// the sending table partition. If that record is before `after`, changes are missing, and if it is past `up_to`, the
-/// batch was stale. In both cases nothing is written.
+/// the sending table partition. If that record is before `after`, changes are missing, and nothing is written. If it is
+/// past `up_to`, the page was ignored, and so were the changes, except for a half of a merged partition that lacked
+/// them.
 fn evaluate_delivery(
     delivery: &Delivery,
     reader: &mut EvalReader<'_>,
@@ -41,28 +42,33 @@ fn evaluate_delivery(
     if let Err(refusal) = check(delivery, reader) {
         return Ok((None, Err(refusal)));
     }
-    let known = reader.received(delivery.source).unwrap_or_default().max(delivery.start_sequence);
-    let is_gap = delivery.after > known && !is(Mutant::ApplyDeliveryAfterGap);
-    let is_late = delivery.up_to < known && !is(Mutant::ApplyDeliveryTwice);
-    let has_nothing_new = delivery.up_to == known && delivery.page.is_empty() && !is(Mutant::ApplyDeliveryTwice);
-    if is_gap || is_late || has_nothing_new {
-        return Ok((None, Ok(Reply::Delivered(DeliveryReply::at_position(known)))));
+    let (received, own) = (reader.received(delivery.source), reader.state().tokens());
+    let known = received.of_source(delivery.source, delivery.start_sequence);
+    let highest = known.highest(own);
+    let repeats = is(Mutant::ApplyDeliveryTwice);
+    // A page may be older than any change after `up_to`, so it must not overwrite one.
+    let page = if delivery.up_to >= highest || repeats { &delivery.page[..] } else { &[] };
+    let is_gap = delivery.after > highest && !is(Mutant::ApplyDeliveryAfterGap);
+    let is_late = delivery.up_to < known.lowest(own);
+    let has_nothing_new = page.is_empty() && received.has_reached(delivery.source, own, delivery.up_to);
+    if is_gap || (is_late || has_nothing_new) && !repeats {
+        return Ok((None, Ok(Reply::Delivered(DeliveryReply::at_position(highest)))));
     }
-    let is_new = |row: &&IndexRow| row.sequence > known || is(Mutant::ApplyDeliveryTwice);
-    let changes: Vec<&IndexRow> = delivery.changes.iter().filter(is_new).collect();
-    let (count, units) = count(&changes, &delivery.page, reader)?;
-    let up_to = delivery.up_to.max(known);
+    let is_new = |row: &&IndexRow| key::row_key_token(&row.key).is_ok_and(|(_, token)| row.sequence > known.get(token));
+    let changes: Vec<&IndexRow> = delivery.changes.iter().filter(|row| is_new(row) || repeats).collect();
+    let (count, units) = count(&changes, page, reader)?;
+    let (source, up_to) = (delivery.source, delivery.up_to);
     let effects = Effects {
         rows: changes
             .into_iter()
-            .chain(&delivery.page)
+            .chain(page)
             .map(|row| RowWrite { key: row.key.clone(), value: row.value.clone() })
             .collect(),
         counts: if count == CountChange::default() { Vec::new() } else { vec![count] },
-        parts: vec![PartChange::SourcePositions(DeliveryReceipt { source: delivery.source, up_to })],
+        parts: vec![PartChange::SourcePositions(DeliveryReceipt { source, up_to })],
         ..Effects::default()
     };
-    Ok((Some(effects), Ok(Reply::Delivered(DeliveryReply { units, ..DeliveryReply::at_position(up_to) }))))
+    Ok((Some(effects), Ok(Reply::Delivered(DeliveryReply { units, ..DeliveryReply::at_position(up_to.max(highest)) }))))
 }
 
 fn check(delivery: &Delivery, reader: &mut EvalReader<'_>) -> Result<(), Refusal> {

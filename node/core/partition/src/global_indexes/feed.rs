@@ -75,6 +75,7 @@ fn read(
     let more = up_to < last_change || page.as_ref().is_some_and(|(_, backfill)| *backfill != Backfill::Done);
     Ok(Ok(Feed {
         start_sequence: feed.start_sequence,
+        delivered: feed.delivered.clone(),
         after,
         up_to,
         changes,

@@ -1,26 +1,27 @@
 //! A table partition's progress in sending changes to each global index (the index's feed). A new table description
 //! adds and removes feeds, and the consumer that delivers the changes advances them.
 
+use super::received::update_stored;
 use crate::{
     change_log::ChangeLog,
     command::{Answer, Read, Write},
     evaluate::{EvalContext, EvalReader, Outcome},
-    keys::tag,
+    keys::{self, tag},
     parts::{ApplyContext, Merge, Part, PartChange, Split, number, stored},
     state::{PartitionState, Progress, ReadState},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{GlobalIndex, PartitionDescription, TableDescription};
+use stator_catalog::{GlobalIndex, PartitionDescription, TableDescription, TokenRange};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     Refusal, Reply,
-    global_indexes::{Backfill, DescribeFeeds, FeedStatus, MoveFeed},
+    global_indexes::{Backfill, DescribeFeeds, FeedStatus, MoveFeed, Positions},
     resize::Drain,
 };
 use stator_format::first_version;
-use stator_item::TableId;
-use stator_rows::{ReadError, ReadRows};
+use stator_item::{TableId, Token, key::prefix_bounds};
+use stator_rows::{FamilyKind, ReadError, ReadRows};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -40,13 +41,27 @@ pub struct IndexFeed {
     pub cursor: SequenceNumber,
     /// Progress of indexing the items that existed before the index.
     pub backfill: Backfill,
+    /// Where the last delivery to each range of the index has ended, as of the cursor. Each step has its own row, so
+    /// that a save writes only the ranges that got a delivery.
+    #[serde(skip)]
+    pub delivered: Arc<Positions>,
 }
+
+impl IndexFeed {
+    fn new(start_sequence: SequenceNumber, backfill: Backfill) -> IndexFeed {
+        IndexFeed { start_sequence, cursor: start_sequence, backfill, delivered: Arc::default() }
+    }
+}
+
+/// The value of the row of one step of [`IndexFeed::delivered`]. The row's key has the index and the step's token.
+#[derive(Serialize, Deserialize)]
+struct DeliveredUpTo(SequenceNumber);
 
 /// The global indexes to which a table partition sends its changes, each with its progress.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Feeds(Arc<BTreeMap<TableId, IndexFeed>>);
 
-first_version!(1, IndexFeed => "index feed");
+first_version!(1, IndexFeed => "index feed", DeliveredUpTo => "end of a delivery");
 
 impl Write for MoveFeed {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -66,7 +81,7 @@ impl Write for MoveFeed {
         if to > state.last_change() {
             return refused("the cursor cannot move past the last change record");
         }
-        let moves = feed.cursor < to || feed.backfill < self.backfill;
+        let moves = feed.cursor < to || feed.backfill < self.backfill || !self.delivered.is_empty();
         Ok(ctx.done(Ok(moves.then(|| PartChange::Feeds(MoveFeed { to, ..self.clone() })))))
     }
 }
@@ -99,7 +114,8 @@ impl Feeds {
 
     fn end(&mut self, index: TableId, at: &mut ApplyContext<'_>) {
         Arc::make_mut(&mut self.0).remove(&index);
-        at.delete(tag::FEED, &index.0.to_be_bytes());
+        let prefix = keys::state_key(at.partition, tag::FEED, &index.0.to_be_bytes());
+        at.writes.delete_range(FamilyKind::State, prefix_bounds(prefix.to_vec()));
     }
 }
 
@@ -110,7 +126,14 @@ impl Part for Feeds {
     type Read = Feeds;
 
     fn load_row(&mut self, _tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        Arc::make_mut(&mut self.0).insert(TableId(number(rest)?), stored(value)?);
+        let (feeds, (index, token)) = (Arc::make_mut(&mut self.0), rest.split_at(rest.len().min(8)));
+        let index = TableId(number(index)?);
+        if token.is_empty() {
+            feeds.insert(index, stored(value)?);
+            return Ok(());
+        }
+        let feed = feeds.get_mut(&index).ok_or_else(|| ReadError::damaged("state row", "its index feed is missing"))?;
+        Arc::make_mut(&mut feed.delivered).load_step(Token(number(token)?), stored::<DeliveredUpTo>(value)?.0);
         Ok(())
     }
 
@@ -120,13 +143,16 @@ impl Part for Feeds {
 
     fn apply(&mut self, change: MoveFeed, at: &mut ApplyContext<'_>) {
         // The global index may have been deleted since the leader proposed this update of its cursor.
-        let Some(feed) = self.get(change.index) else { return };
-        let moved = IndexFeed {
-            start_sequence: feed.start_sequence,
-            cursor: feed.cursor.max(change.to),
-            backfill: feed.backfill.clone().max(change.backfill),
-        };
-        self.put(change.index, moved, at);
+        let Some(feed) = Arc::make_mut(&mut self.0).get_mut(&change.index) else { return };
+        feed.cursor = feed.cursor.max(change.to);
+        feed.backfill = feed.backfill.clone().max(change.backfill);
+        let index = change.index.0.to_be_bytes();
+        at.put(tag::FEED, &index, &*feed);
+        for (tokens, up_to) in change.delivered.ranges(TokenRange::ALL).into_iter().filter(|(_, up_to)| up_to.0 > 0) {
+            let raise = |old: &mut SequenceNumber| *old = up_to.max(*old);
+            let delivered = Arc::make_mut(&mut feed.delivered);
+            update_stored(delivered, (tokens, raise), (tag::FEED, &index), |up_to| DeliveredUpTo(*up_to), at);
+        }
     }
 
     fn apply_description(&mut self, table: &TableDescription, is_first: bool, at: &mut ApplyContext<'_>) {
@@ -143,9 +169,8 @@ impl Part for Feeds {
         ended.into_iter().for_each(|index| self.end(index, at));
         for index in fed {
             if !self.0.contains_key(&index) {
-                let start_sequence = at.progress.last_change;
                 let backfill = if is_first { Backfill::Done } else { Backfill::UpTo(Bytes::new()) };
-                self.put(index, IndexFeed { start_sequence, cursor: start_sequence, backfill }, at);
+                self.put(index, IndexFeed::new(at.progress.last_change, backfill), at);
             }
         }
     }
@@ -175,9 +200,8 @@ impl Part for Feeds {
     fn split(&self, at: &Split) -> (Feeds, Feeds) {
         let start_sequence = at.progress.last_change;
         let half = |backfill: &dyn Fn(&Backfill) -> Backfill| {
-            let feeds = self.0.iter().map(|(index, feed)| {
-                (*index, IndexFeed { start_sequence, cursor: start_sequence, backfill: backfill(&feed.backfill) })
-            });
+            let feeds =
+                self.0.iter().map(|(index, feed)| (*index, IndexFeed::new(start_sequence, backfill(&feed.backfill))));
             Feeds(Arc::new(feeds.collect()))
         };
         (half(&|backfill| backfill.split(at.token).0), half(&|backfill| backfill.split(at.token).1))
@@ -189,13 +213,18 @@ impl Part for Feeds {
         let feeds = left.0.iter().map(|(index, feed)| {
             let of_right = right.get(*index).map_or(Backfill::UpTo(Bytes::new()), |feed| feed.backfill.clone());
             let backfill = Backfill::merge(&feed.backfill, &of_right);
-            (*index, IndexFeed { start_sequence, cursor: start_sequence, backfill })
+            (*index, IndexFeed::new(start_sequence, backfill))
         });
         Feeds(Arc::new(feeds.collect()))
     }
 
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
-        self.0.iter().for_each(|(index, feed)| at.put(tag::FEED, &index.0.to_be_bytes(), feed));
+        for (index, feed) in self.0.iter() {
+            at.put(tag::FEED, &index.0.to_be_bytes(), feed);
+            for (first, up_to) in feed.delivered.steps(TokenRange::ALL) {
+                at.put(tag::FEED, &[index.0.to_be_bytes(), first.0.to_be_bytes()].concat(), &DeliveredUpTo(*up_to));
+            }
+        }
     }
 
     /// Keeps the cursors, to deliver the remaining change records. The successors continue the backfills.

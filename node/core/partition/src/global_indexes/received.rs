@@ -9,8 +9,11 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::{PartitionDescription, TokenRange};
 use stator_changelog::SequenceNumber;
-use stator_commands::EntryNumber;
-use stator_format::first_version;
+use stator_commands::{
+    EntryNumber,
+    global_indexes::{Positions, Received, TokenMap},
+};
+use stator_format::{Record, first_version};
 use stator_item::Token;
 use stator_rows::ReadError;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,57 +27,29 @@ pub struct DeliveryReceipt {
     pub up_to: SequenceNumber,
 }
 
-first_version!(1, DeliveryReceipt => "delivery receipt", ReceivedUpTo => "position of a source");
+first_version!(1, DeliveryReceipt => "delivery receipt");
 
-/// An index partition's position in the change log of each table partition. Table partitions are identified by their
-/// range of partition key hashes (tokens).
-///
-/// Guarantees: ranges do not overlap, and a position never decreases. A table partition's position is the highest of
-/// all ranges that overlap it. The successors of a split or merge continue the sequence numbers of their predecessors,
-/// so a late delivery of a predecessor is stale as soon as any successor has delivered a change.
+/// An index partition's position in the change log of each table partition. A position never decreases.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SourcePositions {
-    /// One entry for each table partition, keyed by the start of its hash range. The value holds the end of that range
-    /// and the last change record received from the partition.
-    by_first: BTreeMap<Token, ReceivedUpTo>,
-}
+pub struct SourcePositions(pub(crate) Received);
 
-/// The stored position in one table partition's change log. The row key holds the first partition key hash (token) of
-/// that partition.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReceivedUpTo {
-    /// The last partition key hash of the table partition.
-    pub last: Token,
-    /// The last change record received from the table partition.
-    pub up_to: SequenceNumber,
-}
-
-impl SourcePositions {
-    /// Returns the last change record received from a table partition, its predecessors or its successors, or `None`
-    /// if there is none.
-    pub fn position(&self, source: TokenRange) -> Option<SequenceNumber> {
-        self.overlapping(source).map(|(_, known)| known.up_to).max()
+/// Changes the values of `tokens` in a map that has one state row for each step, under `tag | prefix | token`.
+pub(super) fn update_stored<V: Clone + Default + PartialEq, R: Record>(
+    map: &mut TokenMap<V>,
+    (tokens, change): (TokenRange, impl FnMut(&mut V)),
+    (tag, prefix): (u8, &[u8]),
+    record: impl Fn(&V) -> R,
+    at: &mut ApplyContext<'_>,
+) {
+    let key = |first: Token| [prefix, &first.0.to_be_bytes()].concat();
+    let mut before: BTreeMap<Token, V> = map.steps(tokens).map(|(first, value)| (first, value.clone())).collect();
+    map.update(tokens, change);
+    for (first, value) in map.steps(tokens) {
+        if before.remove(&first).as_ref() != Some(value) {
+            at.put(tag, &key(first), &record(value));
+        }
     }
-
-    fn overlapping(&self, source: TokenRange) -> impl Iterator<Item = (Token, ReceivedUpTo)> {
-        let not_after = self.by_first.range(..=source.last).rev();
-        not_after.take_while(move |(_, known)| known.last >= source.first).map(|(first, known)| (*first, *known))
-    }
-
-    fn put(&mut self, first: Token, known: ReceivedUpTo, at: &mut ApplyContext<'_>) {
-        at.put(tag::RECEIVED, &first.0.to_be_bytes(), &known);
-        self.by_first.insert(first, known);
-    }
-
-    /// Returns each known range of the table with its last received change record, in token order.
-    pub(crate) fn ranges(&self) -> impl Iterator<Item = (TokenRange, SequenceNumber)> {
-        self.by_first.iter().map(|(first, known)| (TokenRange { first: *first, last: known.last }, known.up_to))
-    }
-
-    /// Returns whether no batch of changes has been received from any table partition.
-    pub fn is_empty(&self) -> bool {
-        self.by_first.is_empty()
-    }
+    before.into_keys().for_each(|first| at.delete(tag, &key(first)));
 }
 
 impl Part for SourcePositions {
@@ -84,48 +59,36 @@ impl Part for SourcePositions {
     type Read = ();
 
     fn load_row(&mut self, _tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        self.by_first.insert(Token(number(rest)?), stored(value)?);
+        self.0.load_step(Token(number(rest)?), stored(value)?);
         Ok(())
     }
 
     fn for_reads(&self) {}
 
-    /// Replaces the positions of all tokens in `source`. Known ranges keep their parts outside `source`.
     fn apply(&mut self, DeliveryReceipt { source, up_to }: DeliveryReceipt, at: &mut ApplyContext<'_>) {
-        for (first, known) in self.overlapping(source).collect::<Vec<_>>() {
-            debug_assert!(known.up_to <= up_to, "a position must never decrease");
-            if first < source.first {
-                self.put(first, ReceivedUpTo { last: Token(source.first.0 - 1), ..known }, at);
-            } else if first > source.first {
-                self.by_first.remove(&first);
-                at.delete(tag::RECEIVED, &first.0.to_be_bytes());
-            }
-            if known.last > source.last {
-                self.put(Token(source.last.0 + 1), known, at);
-            }
-        }
-        self.put(source.first, ReceivedUpTo { last: source.last, up_to }, at);
+        let raise = |positions: &mut Positions| positions.raise(TokenRange::ALL, up_to);
+        update_stored(&mut self.0, (source, raise), (tag::RECEIVED, &[]), Positions::clone, at);
     }
 
     fn close(&mut self, at: &mut ApplyContext<'_>) {
         at.delete_below(tag::RECEIVED, None);
-        self.by_first.clear();
+        *self = SourcePositions::default();
     }
 
-    /// Both halves of a split index partition keep all change log positions, because the positions refer to the table's
-    /// partitions, which this split does not affect.
     fn split(&self, _at: &Split) -> (SourcePositions, SourcePositions) {
         (self.clone(), self.clone())
     }
 
-    /// Returns no positions: only index partitions have any, and the catalog never merges those.
-    fn merge(left: &SourcePositions, right: &SourcePositions, _at: &Merge) -> SourcePositions {
-        debug_assert!(left.is_empty() && right.is_empty(), "index partitions must not be merged");
-        SourcePositions::default()
+    /// Each half keeps its own positions. The higher one would skip changes that the other half lacks, and the lower
+    /// one would let an old change overwrite a newer row.
+    fn merge(left: &SourcePositions, right: &SourcePositions, at: &Merge) -> SourcePositions {
+        SourcePositions(Received::merge(&left.0, &right.0, at.right.tokens))
     }
 
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
-        self.by_first.iter().for_each(|(first, known)| at.put(tag::RECEIVED, &first.0.to_be_bytes(), known));
+        for (first, positions) in self.0.steps(TokenRange::ALL) {
+            at.put(tag::RECEIVED, &first.0.to_be_bytes(), positions);
+        }
     }
 
     fn retire(&mut self, at: &mut ApplyContext<'_>, _successors: &[PartitionDescription]) {
@@ -148,15 +111,18 @@ impl parts::InFlight<DeliveryReceipt> for InFlight {
 }
 
 impl EvalReader<'_> {
-    /// Like [`SourcePositions::position`], including batches that are not applied yet.
-    pub fn received(&mut self, source: TokenRange) -> Option<SequenceNumber> {
-        let mut position = self.state().parts.received.position(source);
+    /// Returns the positions for the table's tokens in `source`, including batches that are not applied yet.
+    pub fn received(&mut self, source: TokenRange) -> Received {
+        let mut received = Received::default();
+        for (tokens, positions) in self.state().parts.received.0.ranges(source) {
+            received.update(tokens, |copy| copy.clone_from(&positions));
+        }
         for (entry, receipt) in &self.in_flight().received.0 {
-            if receipt.source.intersection(&source).is_some() {
+            if let Some(tokens) = receipt.source.intersection(&source) {
                 self.depend_on(*entry);
-                position = position.max(Some(receipt.up_to));
+                received.update(tokens, |positions| positions.raise(TokenRange::ALL, receipt.up_to));
             }
         }
-        position
+        received
     }
 }

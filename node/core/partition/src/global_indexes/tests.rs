@@ -15,7 +15,7 @@ use crate::{
     Outcome,
     check::{IndexComparison, StoredPartition, check, compare_index},
     test_helpers::*,
-    testing::{Leader, Replica, TABLE, command, item, table},
+    testing::{Leader, Replica, TABLE, command, item, successors, table},
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -28,7 +28,8 @@ use stator_commands::{
     Close, Command, Refusal, Reply,
     capacity::Units,
     global_indexes::{
-        Backfill, Delivery, DeliveryReply, DescribeFeeds, Feed, FeedStatus, MoveFeed, ReadFeed, Receiver, Session,
+        Backfill, Delivery, DeliveryReply, DescribeFeeds, Feed, FeedStatus, MoveFeed, Positions, ReadFeed, Receiver,
+        Session,
     },
     items::IndexCount,
 };
@@ -162,6 +163,8 @@ struct Cluster {
     sources: Vec<Leader>,
     receivers: BTreeMap<PartitionId, (TableId, Leader)>,
     sessions: BTreeMap<(usize, TableId), (u64, Session)>,
+    /// The sessions that go on without the index partitions that had not replied.
+    bypasses: BTreeMap<(usize, TableId), (u64, Session)>,
     sessions_count: u64,
     messages: Vec<Message>,
     next_partition: u64,
@@ -180,6 +183,7 @@ impl Cluster {
             sources: (0..SOURCES).map(source).collect(),
             receivers: BTreeMap::new(),
             sessions: BTreeMap::new(),
+            bypasses: BTreeMap::new(),
             sessions_count: 0,
             messages: Vec::new(),
             next_partition: 200,
@@ -222,7 +226,46 @@ impl Cluster {
 
     fn targets(&self, index: TableId) -> Vec<Receiver> {
         let of_index = self.receivers.iter().filter(|(_, (owner, _))| *owner == index);
-        of_index.map(|(id, (_, leader))| Receiver { partition: *id, tokens: leader.replica.state.tokens() }).collect()
+        let mut targets: Vec<Receiver> = of_index
+            .map(|(id, (_, leader))| Receiver { partition: *id, tokens: leader.replica.state.tokens() })
+            .collect();
+        targets.sort_by_key(|receiver| receiver.tokens.first);
+        targets
+    }
+
+    /// Merges an index partition with the next one, or splits it if it is the last.
+    fn resize_index(&mut self, index: TableId, at: usize) {
+        let targets = self.targets(index);
+        // Each resize multiplies the ids by ten.
+        if targets.is_empty() || targets.iter().any(|target| target.partition.0 > 1 << 50) {
+            return;
+        }
+        let mut take = |target: &Receiver| self.receivers.remove(&target.partition).expect("it is a target").1;
+        let leaders = match &targets[at % targets.len()..] {
+            [left, right, ..] => vec![successors::merge(&mut take(left), &mut take(right))],
+            last => {
+                let TokenRange { first, last: end } = last[0].tokens;
+                successors::split(&mut take(&last[0]), Token(first.0.midpoint(end.0))).into()
+            }
+        };
+        self.receivers.extend(leaders.into_iter().map(|leader| (leader.replica.state.partition(), (index, leader))));
+    }
+
+    /// Sends the next batch of a bypass, which is started if there is none. It skips whoever has not replied.
+    fn bypass(&mut self, source: usize, index: TableId, bytes_max: u64) {
+        let mut session = match self.bypasses.remove(&(source, index)) {
+            Some((_, session)) => session.bypass().unwrap_or(session),
+            None => match self.sessions.get(&(source, index)).and_then(|(_, session)| session.bypass()) {
+                Some(session) => session,
+                None => return,
+            },
+        };
+        let Ok(Reply::Feed(feed)) = self.sources[source].read(&session.read(bytes_max).into()) else { return };
+        let sent = session.deliver(*feed, &self.targets(index)).expect("every token has a receiver");
+        assert_eq!(session.save(), None);
+        self.sessions_count += 1;
+        self.sent(self.sessions_count, source, index, sent);
+        self.bypasses.insert((source, index), (self.sessions_count, session));
     }
 
     /// Returns the `Session` that sends a table partition's changes to an index, with its number. Starts a new one if
@@ -248,7 +291,10 @@ impl Cluster {
     /// Reads the next batch of changes from a table partition and sends it to the index. A deposed leader can read like
     /// a current one.
     fn feed(&mut self, source: usize, index: TableId, bytes_max: u64) {
-        let Some((number, mut session)) = self.session(source, index) else { return };
+        let Some((_, mut session)) = self.session(source, index) else { return };
+        // Each batch gets a new number, because a reply belongs to its own request.
+        self.sessions_count += 1;
+        let number = self.sessions_count;
         let feed = match self.sources[source].read(&session.read(bytes_max).into()) {
             Ok(Reply::Feed(feed)) => *feed,
             // The partition refused the read of index changes, because the sender obtained its change log position from
@@ -265,26 +311,19 @@ impl Cluster {
 
     fn save(&mut self, source: usize, index: TableId) {
         let Some((number, mut session)) = self.session(source, index) else { return };
-        let targets = self.targets(index);
-        match session.save(&targets) {
-            Some(command) => {
-                self.sources[source].write(&command.into()).expect("the cursor update is accepted");
-                session.saved();
-            }
-            None => {
-                let sent = session.advance_idle_receivers(&targets);
-                self.sent(number, source, index, sent);
-            }
+        if let Some(command) = session.save() {
+            self.sources[source].write(&command.into()).expect("the cursor update is accepted");
+            session.saved();
         }
         self.sessions.insert((source, index), (number, session));
     }
 
-    fn sent(&mut self, session: u64, source: usize, index: TableId, sent: Vec<(PartitionId, Delivery)>) {
+    fn sent(&mut self, session: u64, source: usize, index: TableId, sent: Vec<(Receiver, Delivery)>) {
         self.messages.extend(sent.into_iter().map(|(receiver, delivery)| Message {
             session,
             source,
             index,
-            receiver,
+            receiver: receiver.partition,
             delivery,
         }));
     }
@@ -297,7 +336,8 @@ impl Cluster {
         }
         let at = at % self.messages.len();
         let message = if again { self.messages[at].clone() } else { self.messages.swap_remove(at) };
-        let (_, receiver) = self.receivers.get_mut(&message.receiver).expect("receivers are never removed");
+        // A retired partition refuses the message.
+        let Some((_, receiver)) = self.receivers.get_mut(&message.receiver) else { return };
         let evaluated = receiver.evaluate(&Command::Deliver(Box::new(message.delivery)));
         if lost {
             receiver.discard_in_flight();
@@ -314,11 +354,11 @@ impl Cluster {
             return;
         }
         let session_key = (message.source, message.index);
-        if let Some((number, session)) = self.sessions.get_mut(&session_key)
-            && *number == message.session
-            && session.confirm(message.receiver, up_to).is_err()
-        {
-            self.sessions.remove(&session_key);
+        for sessions in [&mut self.sessions, &mut self.bypasses] {
+            if let Some((_, session)) = sessions.get_mut(&session_key).filter(|(number, _)| *number == message.session)
+            {
+                assert_eq!(session.confirm(message.receiver, up_to), Ok(()), "no index partition has lost a change");
+            }
         }
     }
 
@@ -332,10 +372,6 @@ impl Cluster {
             for round in 0.. {
                 assert!(round < 200, "source {source} never finishes its feed");
                 self.feed(source, index, 300);
-                while !self.messages.is_empty() {
-                    self.arrive(0, false, false, true);
-                }
-                self.save(source, index);
                 while !self.messages.is_empty() {
                     self.arrive(0, false, false, true);
                 }
@@ -397,7 +433,9 @@ impl Cluster {
                     stored.iter().map(|stored| row::split_row(stored).expect("valid row").item_bytes as u64).sum();
                 let own: Vec<Item> = stored.iter().map(|stored| entry(&description, stored)).collect();
                 let count = IndexCount { index: IndexNumber::ITEMS, items: own.len() as u64, bytes };
-                assert_eq!(leader.replica.state.counts(), [count]);
+                if !crate::resize::has_estimated_counts(&leader.replica.state) {
+                    assert_eq!(leader.replica.state.counts(), [count]);
+                }
                 let checked = check(&leader.replica.state, &leader.replica.store).expect("rows can be read");
                 assert!(checked.findings.is_empty(), "{checked:?}");
                 assert_eq!(checked.index_entries, count.items, "every index entry must be checked");
@@ -419,6 +457,8 @@ enum Step {
     Save { source: usize, index: TableId },
     Arrive { at: usize, again: bool, lost: bool, replied: bool },
     Depose { source: usize, index: TableId },
+    Bypass { source: usize, index: TableId, bytes_max: u64 },
+    ResizeIndex { index: TableId, at: usize },
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -439,7 +479,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => format!("update a={a} SET n = :7"),
         _ => format!("put a={a}{n}{s}{i}{x}{y}{v}"),
     });
-    let any_feed = || (0..SOURCES as usize, proptest::sample::select(INDEXES.to_vec()));
+    // Half of the steps concern one index, so that their sequences get long.
+    let any_feed = || (0..SOURCES as usize, prop_oneof![Just(BY_N), proptest::sample::select(INDEXES.to_vec())]);
     let step = prop_oneof![
         8 => write.prop_map(Step::Write),
         1 => proptest::sample::select(INDEXES.to_vec()).prop_map(Step::AddIndex),
@@ -453,6 +494,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         )
             .prop_map(|(at, again, lost, replied)| Step::Arrive { at, again, lost, replied }),
         1 => any_feed().prop_map(|(source, index)| Step::Depose { source, index }),
+        4 => (any_feed(), 1..400u64).prop_map(|((source, index), bytes_max)| Step::Bypass { source, index, bytes_max }),
+        2 => (any_feed(), any::<usize>()).prop_map(|((_, index), at)| Step::ResizeIndex { index, at }),
     ];
     proptest::collection::vec(step, 0..120)
 }
@@ -461,8 +504,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn global_index_converges_to_projection_of_items_despite_faults(steps in steps()) {
+    fn global_index_converges_to_projection_of_items_despite_faults(steps in steps(), starts_indexed in any::<bool>()) {
         let mut cluster = Cluster::new();
+        if starts_indexed {
+            INDEXES.into_iter().for_each(|index| cluster.add_index(index));
+            cluster.catch_up();
+        }
         for step in steps {
             match step {
                 Step::Write(line) => cluster.write(&line),
@@ -470,6 +517,8 @@ proptest! {
                 Step::Feed { source, index, bytes_max } => cluster.feed(source, index, bytes_max),
                 Step::Save { source, index } => cluster.save(source, index),
                 Step::Arrive { at, again, lost, replied } => cluster.arrive(at, again, lost, replied),
+                Step::Bypass { source, index, bytes_max } => cluster.bypass(source, index, bytes_max),
+                Step::ResizeIndex { index, at } => cluster.resize_index(index, at),
                 Step::Depose { source, index } => {
                     cluster.sessions.remove(&(source, index));
                 }

@@ -162,7 +162,7 @@ async fn group_does_not_quiesce_while_an_index_is_behind() {
     apply(&machine, indexed(1));
     apply(&machine, put("a", 1));
     assert!(!machine.may_quiesce());
-    apply(&machine, MoveFeed { index: INDEXES[0], to: SequenceNumber(1), backfill: Backfill::Done });
+    apply(&machine, MoveFeed::new(INDEXES[0], SequenceNumber(1), Backfill::Done));
     assert!(machine.may_quiesce());
 }
 

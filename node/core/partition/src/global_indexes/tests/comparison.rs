@@ -149,7 +149,9 @@ fn index_check_skips_partitions_that_are_closed_or_too_far_out_of_sync_to_compar
     deliver_all(&source, &mut receiver);
     assert_eq!(compare_stats(&old_source, &receiver), [0, 0, 0, 1]);
     for (to, expected) in [(2, [1, 1, 0, 0]), (3, [0, 0, 0, 1])] {
-        send_write(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(to), backfill: Backfill::Done });
+        let mut save = MoveFeed::new(BY_SI, SequenceNumber(to), Backfill::Done);
+        save.delivered.raise(TokenRange::ALL, save.to);
+        send_write(&mut source, save);
         assert_eq!(compare_stats(&source, &old_receiver), expected);
     }
     assert_eq!(
@@ -170,6 +172,19 @@ fn index_check_skips_partitions_that_are_closed_or_too_far_out_of_sync_to_compar
 }
 
 #[test]
+fn index_check_compares_an_index_partition_that_the_trimmed_records_did_not_concern() {
+    let mut cluster = indexed();
+    (0..8).for_each(|a| cluster.write(&format!("update a={a} SET x = :2")));
+    let positions = |cluster: &Cluster| -> Vec<_> {
+        cluster.receivers.values().map(|(_, leader)| leader.replica.state.parts.received.clone()).collect()
+    };
+    let before = positions(&cluster);
+    cluster.catch_up();
+    assert_eq!(positions(&cluster), before, "the index does not project the attribute");
+    assert_eq!((cluster.compare(), cluster.compared(BY_N).skipped_pairs), ((8, 8), 0));
+}
+
+#[test]
 fn index_check_reports_a_missing_entry_only_after_backfill_has_reached_the_item() {
     let mut source = Leader::of(ranged(1, &[BY_N]));
     write_all(&mut source, (0..3).map(|r| format!("put a=1 r={r} s=p i=1 x=1")));
@@ -177,7 +192,7 @@ fn index_check_reports_a_missing_entry_only_after_backfill_has_reached_the_item(
     let receiver = index_of(&ranged(2, &[BY_SI]), BY_SI);
     assert_eq!(compare_stats(&source, &receiver), [0; 4]);
     let backfill = Backfill::UpTo(row_key_of("a=1 r=1"));
-    send_write(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(3), backfill });
+    send_write(&mut source, MoveFeed::new(BY_SI, SequenceNumber(3), backfill));
     assert_eq!(compare_stats(&source, &receiver), [2, 0, 2, 0]);
 }
 

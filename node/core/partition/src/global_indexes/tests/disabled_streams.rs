@@ -25,7 +25,7 @@ fn write_items(source: &mut Leader, keys: std::ops::RangeInclusive<u64>) {
 
 /// Moves the index's cursor and trims the change log. Returns the sequence numbers of the remaining records.
 fn trim_at(source: &mut Leader, cursor: u64) -> Vec<u64> {
-    send_write(source, MoveFeed { index: BY_N, to: SequenceNumber(cursor), backfill: Backfill::Done });
+    send_write(source, MoveFeed::new(BY_N, SequenceNumber(cursor), Backfill::Done));
     send_write(source, TrimGaps);
     assert!(changes_nothing(source, TrimGaps));
     assert_eq!(run_check(&source.replica).findings, [""; 0]);

@@ -54,7 +54,7 @@ fn late_delivery_of_a_source_is_ignored_once_a_successor_has_delivered() {
     }
     assert_eq!(compare(&[&merged], &receiver), (0, 0));
     assert_eq!(receiver.replica.state.counts()[0].items, 2);
-    assert_eq!(receiver.replica.state.parts.received.ranges().count(), 1);
+    assert_eq!(receiver.replica.state.parts.received.0.ranges(TokenRange::ALL).len(), 1);
 }
 
 #[test]
@@ -64,7 +64,8 @@ fn position_of_a_range_is_the_highest_of_the_ranges_that_overlap_it() {
         let (start_sequence, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(up_to), vec![], vec![]);
         let delivery = Delivery { index: BY_N, source, start_sequence, after: start_sequence, up_to, changes, page };
         let reply = send_write(&mut receiver, delivery);
-        let ranges = receiver.replica.state.parts.received.ranges();
+        let ranges = receiver.replica.state.parts.received.0.ranges(range(0, 99)).into_iter();
+        let ranges = ranges.map(|(tokens, positions)| (tokens, positions.get(Token::MIN)));
         (reply.up_to.0, ranges.map(|(tokens, up_to)| (tokens.first.0, tokens.last.0, up_to.0)).collect::<Vec<_>>())
     };
     assert_eq!(deliver(range(0, 99), 5), (5, vec![(0, 99, 5)]));
@@ -88,7 +89,7 @@ fn retired_source_delivers_its_records_and_leaves_the_backfill_to_its_successors
 
     let is_drained = |source: &Leader| [Drain::Index(BY_N), Drain::All, Drain::Index(NEAR)].map(|it| ask(source, it));
     assert_eq!(is_drained(&source), [false, false, true]);
-    send_write(&mut source, MoveFeed { index: BY_N, to: up_to, backfill: Backfill::Done });
+    send_write(&mut source, MoveFeed::new(BY_N, up_to, Backfill::Done));
     assert_eq!(is_drained(&source), [true; 3]);
     assert!(successors.iter().chain([&source]).all(|leader| run_check(&leader.replica).findings.is_empty()));
 }
@@ -112,4 +113,27 @@ fn both_successors_of_an_index_partition_keep_its_positions() {
     let positions = receiver.replica.state.parts.received.clone();
     assert!(split(&mut receiver, MIDDLE).iter().all(|half| half.replica.state.parts.received == positions));
     assert!(matches!(refusal(&mut receiver, pending(&source)), Some(Refusal::Retired { .. })));
+}
+
+#[test]
+fn merged_index_partition_applies_only_the_changes_that_each_half_lacks() {
+    let (low, high) = (1, MIDDLE.0 + 1);
+    for (ahead, behind) in [(low, high), (high, low)] {
+        let mut halves = split(&mut index_of(&described(1, &[BY_N]), BY_N), MIDDLE);
+        let delivery = |up_to, changes: &[IndexRow], page: &[IndexRow]| {
+            let (zero, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(up_to), changes.into(), page.into());
+            Delivery { index: BY_N, source: TokenRange::ALL, start_sequence: zero, after: zero, up_to, changes, page }
+        };
+        let [old, lacked, new] = [(1, ahead, 10), (2, behind, 20), (3, ahead, 30)]
+            .map(|(sequence, token, bytes)| index_row(sequence, token, Some(bytes)));
+        send_write(&mut halves[usize::from(ahead == high)], delivery(3, &[old.clone(), new], &[]));
+        let [left, right] = &mut halves;
+        let mut merged = merge(left, right);
+
+        let reply = send_write(&mut merged, delivery(2, &[old.clone(), lacked], &[old]));
+        assert_eq!((reply.up_to.0, merged.replica.state.counts()[0].bytes), (3, 20 + 30));
+        send_write(&mut merged, delivery(3, &[], &[]));
+        let positions = merged.replica.state.parts.received.0.get(Token::MIN);
+        assert_eq!(positions.ranges(TokenRange::ALL), [(TokenRange::ALL, SequenceNumber(3))]);
+    }
 }

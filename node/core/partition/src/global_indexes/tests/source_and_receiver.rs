@@ -2,7 +2,6 @@
 //! index partition).
 
 use super::*;
-use stator_commands::global_indexes::SessionError;
 
 fn source() -> Leader {
     Leader::of(described(1, &[BY_N]))
@@ -36,7 +35,7 @@ fn index_partition_applies_a_batch_only_if_no_earlier_change_is_missing() {
         let moved = receiver.replica.state.parts.received != before.state.parts.received;
         assert_eq!(
             moved,
-            position == up_to && (after, up_to) != (0, 3) || before.state.parts.received.is_empty() && moved
+            position == up_to && (after, up_to) != (0, 3) || before.state.parts.received.0.is_empty() && moved
         );
     }
     // When two batches of index changes share a Raft entry, the second sees the writes of the first.
@@ -76,7 +75,7 @@ fn index_partition_accepts_only_index_updates_and_only_until_it_is_deleted() {
     assert!(matches!(receiver.write(&command("put a=1")), Err(Refusal::Invalid(_))));
     receiver.write(&delivery(0, 3)).unwrap();
     receiver.write(&Command::Close(Close)).unwrap();
-    assert!(receiver.replica.state.parts.received.is_empty());
+    assert!(receiver.replica.state.parts.received.0.is_empty());
     assert_eq!(receiver.write(&delivery(3, 4)), Err(Refusal::NoSuchTable));
 }
 
@@ -94,7 +93,7 @@ fn full_change_log_refuses_writes_until_the_index_catches_up() {
         "a no-op write needs no space in the change log"
     );
     let to = SequenceNumber(1);
-    source.write(&Command::MoveFeed(MoveFeed { index: BY_N, to, backfill: Backfill::Done })).unwrap();
+    source.write(&Command::MoveFeed(MoveFeed::new(BY_N, to, Backfill::Done))).unwrap();
     source.write(&command("put a=2 n=1")).unwrap();
 }
 
@@ -186,7 +185,7 @@ fn partition_reports_pending_work_only_while_a_global_index_lags_behind_it() {
         (source.replica.state.feeds().next().is_some(), source.replica.state.has_unconsumed_changes())
     };
     let move_to = |source: &mut Leader, to| {
-        source.write(&MoveFeed { index: BY_N, to: SequenceNumber(to), backfill: Backfill::Done }.into()).unwrap();
+        source.write(&MoveFeed::new(BY_N, SequenceNumber(to), Backfill::Done).into()).unwrap();
     };
     assert_eq!(state(&source), (false, false));
     source.write(&Command::Describe(Box::new(described(2, &[BY_N])))).unwrap();
@@ -223,27 +222,4 @@ fn index_batch_that_overlaps_an_earlier_one_applies_only_the_new_changes() {
         .expect("the second record is new and should have effects")
         .rows;
     assert_eq!(rows.iter().map(|row| &row.key).collect::<Vec<_>>(), [&feed.changes[1].key]);
-}
-
-#[test]
-fn index_partition_gets_one_empty_batch_to_skip_table_writes_that_do_not_affect_it() {
-    let mut source = source();
-    source.write(&command("put a=1")).unwrap();
-    source.write(&command("put a=2")).unwrap();
-    let receivers = [Receiver { partition: PartitionId(9), tokens: TokenRange::ALL }];
-    let status = FeedStatus { index: BY_N, cursor: SequenceNumber(0), backfill: Backfill::Done };
-    let mut session = Session::new(TokenRange::ALL, status);
-    let Ok(Reply::Feed(feed)) = source.read(&session.read(u64::MAX).into()) else {
-        panic!("reading the index feed failed")
-    };
-    assert_eq!(
-        session.deliver(*feed, &receivers),
-        Ok(Vec::new()),
-        "items without the index key should cause no delivery"
-    );
-    assert_eq!(session.advance_idle_receivers(&receivers).len(), 1);
-    let short = session.clone().confirm(PartitionId(9), SequenceNumber(1));
-    assert_eq!(short, Err(SessionError::Gap));
-    assert_eq!(session.confirm(PartitionId(9), SequenceNumber(2)), Ok(()));
-    assert_eq!(session.advance_idle_receivers(&receivers), []);
 }

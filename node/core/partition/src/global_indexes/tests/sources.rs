@@ -17,7 +17,7 @@ fn read(index: TableId, after: Option<u64>, bytes_max: u64) -> ReadFeed {
 }
 
 fn moved(index: TableId, to: u64, backfill: &Backfill) -> MoveFeed {
-    MoveFeed { index, to: SequenceNumber(to), backfill: backfill.clone() }
+    MoveFeed::new(index, SequenceNumber(to), backfill.clone())
 }
 
 /// Formats an index row as its sequence number, the entry's attributes and the wall time of its version.

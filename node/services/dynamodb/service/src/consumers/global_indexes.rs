@@ -2,6 +2,8 @@
 //! [`stator_commands::global_indexes::Session`] routes the changes to index partitions; this module adds tasks and
 //! I/O.
 
+mod bypass;
+mod sending;
 mod waiting;
 mod writer;
 
@@ -13,8 +15,8 @@ use prometheus_client::{
 };
 use stator_catalog::{Catalog, GlobalIndex};
 use stator_cluster::{Node, PartitionClient};
-use stator_environment::Register;
-use stator_item::TableId;
+use stator_environment::{InFlight, Register};
+use stator_item::{PartitionId, TableId};
 use stator_jobs::{Consumer, PartitionLeader};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Semaphore;
@@ -29,6 +31,9 @@ pub(crate) struct GlobalIndexes {
     partition_client: Arc<dyn PartitionClient>,
     large_batches: Semaphore,
     waiting: WaitingFeeds,
+    /// The running bypasses, at most one for each pair of partition and index.
+    bypasses: Arc<InFlight<(PartitionId, TableId)>>,
+    bypasses_started: Counter,
     deliveries: Counter,
     delivery_seconds: Histogram,
     key_violations: Counter,
@@ -42,6 +47,9 @@ impl GlobalIndexes {
             partition_client: node.partition_client(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
             waiting,
+            bypasses: InFlight::new(usize::MAX),
+            bypasses_started: registry
+                .metric("bypasses", "Times that deliveries went on without an index partition that did not answer"),
             deliveries: registry.metric("deliveries", "Batches of changes acknowledged by index partitions"),
             delivery_seconds: registry.metric_of(
                 "delivery_seconds",

@@ -1,26 +1,21 @@
 //! Writes the changes of one partition to one global index while this node leads the partition.
 
-use super::GlobalIndexes;
-use crate::handler::partitions;
-use futures::future::join_all;
-use stator_catalog::TokenRange;
-use stator_changelog::SequenceNumber;
-use stator_cluster::{Consistency, Deadline};
+use super::{GlobalIndexes, bypass, sending::Sending};
 use stator_commands::{
     Refusal,
     global_indexes::{Backfill, Delivery, DescribeFeeds, FeedStatus, Receiver, Session, SessionError},
     resize::Drain,
 };
 use stator_environment::Environment;
-use stator_item::{PartitionId, TableId};
+use stator_item::TableId;
 use stator_jobs::PartitionLeader;
 use stator_mutants::Mutant;
 use stator_partition::cursors;
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 /// Default size of a batch for the index, in bytes of change records. During a backfill, a batch also carries up to
 /// this many bytes of existing items.
-const BATCH_BYTES_MIN: u64 = 256 * 1024;
+pub(super) const BATCH_BYTES_MIN: u64 = 256 * 1024;
 /// Maximum batch size in bytes while the index is lagging. A batch's change records and backfilled items together must
 /// fit in one Raft entry.
 const BATCH_BYTES_MAX: u64 = 3 << 20;
@@ -29,8 +24,8 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// If a batch has more rows than this, the next one is smaller, because an index partition processes a whole batch in
 /// one step.
 const BATCH_ROWS_MAX: usize = 4_096;
-/// Timeout for delivering a batch to the index partitions.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an index partition that does not answer holds up the others.
+const BYPASS_AFTER: Duration = Duration::from_secs(1);
 /// Under continuous writes, batches are sent when the wall clock reaches a multiple of this many milliseconds. The
 /// batches of all table partitions then arrive together and share one Raft entry in the index partition.
 const FLUSH_INTERVAL_MS: u64 = 100;
@@ -52,7 +47,7 @@ pub(crate) enum IndexWriteError {
 }
 
 struct IndexWriter<'a> {
-    indexes: &'a GlobalIndexes,
+    indexes: &'a Arc<GlobalIndexes>,
     leader: &'a mut PartitionLeader,
     index: TableId,
     session: Session,
@@ -64,7 +59,7 @@ struct IndexWriter<'a> {
 
 /// Writes the partition's changes to the index until this leadership term ends or the partition drops the index.
 pub(super) async fn write_index(
-    indexes: &GlobalIndexes,
+    indexes: &Arc<GlobalIndexes>,
     leader: &mut PartitionLeader,
     index: TableId,
 ) -> Result<(), IndexWriteError> {
@@ -109,6 +104,11 @@ async fn feed_status(leader: &PartitionLeader, index: TableId) -> Result<Option<
     Ok(cursor.map(|cursor| FeedStatus { index, cursor: cursor.processed, backfill: Backfill::Done }))
 }
 
+pub(super) async fn wait_for_flush(environment: &Environment) {
+    let left_ms = FLUSH_INTERVAL_MS - environment.clock.wall_ms() % FLUSH_INTERVAL_MS;
+    environment.sleep(Duration::from_millis(left_ms)).await;
+}
+
 impl IndexWriter<'_> {
     fn environment(&self) -> &Environment {
         self.indexes.node.environment()
@@ -131,18 +131,12 @@ impl IndexWriter<'_> {
             // More changes arrived during the last delivery, so wait and batch them. An isolated change is sent
             // immediately.
             if self.leader.last_change() > self.session.position() {
-                self.wait_for_flush().await;
+                wait_for_flush(self.environment()).await;
             }
             if !self.wait().await? {
                 return Ok(());
             }
         }
-    }
-
-    async fn wait_for_flush(&self) {
-        let environment = self.environment();
-        let left_ms = FLUSH_INTERVAL_MS - environment.clock.wall_ms() % FLUSH_INTERVAL_MS;
-        environment.sleep(Duration::from_millis(left_ms)).await;
     }
 
     /// Waits for the partition's next change, and periodically saves the index's position in the change log meanwhile.
@@ -177,10 +171,10 @@ impl IndexWriter<'_> {
         let (oldest, more, key_violations) =
             (feed.oldest.map(|oldest| oldest.physical_ms()), feed.more, feed.key_violations);
         self.record_backlog(oldest);
-        let receivers = self.receivers()?;
+        let receivers = indexes.receivers(self.index)?;
         let deliveries = self.session.deliver(*feed, &receivers)?;
         if stator_mutants::is(Mutant::AdvanceCursorEarly)
-            && let Some(command) = self.session.save(&receivers)
+            && let Some(command) = self.session.save()
         {
             self.leader.ask(command).await?;
             self.session.saved();
@@ -204,10 +198,7 @@ impl IndexWriter<'_> {
 
     /// Saves the change log position up to which every index partition has received all changes.
     async fn save(&mut self) -> Result<(), IndexWriteError> {
-        let receivers = self.receivers()?;
-        let others = self.session.advance_idle_receivers(&receivers);
-        self.deliver(others, &receivers).await?;
-        if let Some(command) = self.session.save(&receivers) {
+        if let Some(command) = self.session.save() {
             self.leader.ask(command).await?;
             self.session.saved();
         }
@@ -215,53 +206,23 @@ impl IndexWriter<'_> {
         Ok(())
     }
 
+    /// Sends a batch and waits for all replies. If some are late or fail, a bypass serves the other index partitions.
     async fn deliver(
         &mut self,
-        deliveries: Vec<(PartitionId, Delivery)>,
+        deliveries: Vec<(Receiver, Delivery)>,
         receivers: &[Receiver],
     ) -> Result<(), IndexWriteError> {
-        let deadline = Deadline(self.elapsed() + DELIVERY_TIMEOUT);
-        let sent =
-            deliveries.into_iter().map(|(receiver, delivery)| self.deliver_to(receiver, delivery, receivers, deadline));
-        for answer in join_all(sent).await {
-            let (receiver, up_to) = answer?;
-            self.indexes.deliveries.inc();
-            self.session.confirm(receiver, up_to)?;
+        let (indexes, replica) = (self.indexes, &self.leader.replica);
+        let mut sending = Sending::start(indexes, replica.table_id(), deliveries);
+        indexes.node.environment().timeout(BYPASS_AFTER, sending.confirm_all(&mut self.session)).await;
+        // After a split or merge of an index partition, the next session delivers to its successors at once.
+        if !sending.has_met_retired()
+            && let Some(session) = self.session.bypass().filter(|bypass| !bypass.skips_all(receivers))
+        {
+            bypass::start(indexes, replica.clone(), self.index, session);
         }
-        Ok(())
-    }
-
-    /// Delivers changes to one index partition. Returns the position up to which that partition has all changes.
-    async fn deliver_to(
-        &self,
-        receiver: PartitionId,
-        delivery: Delivery,
-        receivers: &[Receiver],
-        deadline: Deadline,
-    ) -> Result<(PartitionId, SequenceNumber), IndexWriteError> {
-        let GlobalIndexes { node, partition_client, .. } = self.indexes;
-        let tokens = receivers.iter().find(|one| one.partition == receiver).ok_or(IndexWriteError::NoReceivers)?.tokens;
-        let up_to = delivery.up_to;
-        let outcome = if stator_mutants::is(Mutant::DeliverToFirstSuccessor) {
-            partition_client.ask((self.index, tokens.first), delivery, Consistency::Strong, deadline).await
-        } else {
-            // If the index partition has split, this ends the session, and the next one delivers to both successors.
-            partition_client.ask_partition(receiver, delivery, deadline).await
-        };
-        if outcome.is_err() && stator_mutants::is(Mutant::ApplyDeliveryAfterGap) {
-            return Ok((receiver, up_to));
-        }
-        let delivered = outcome?;
-        let table_and_index = (self.leader.replica.table_id(), self.index);
-        node.meters().record_index_full(table_and_index, tokens, delivered.full_for, self.elapsed());
-        Ok((receiver, delivered.up_to))
-    }
-
-    fn receivers(&self) -> Result<Vec<Receiver>, IndexWriteError> {
-        let partitions = partitions(&*self.indexes.partition_client, self.index, TokenRange::ALL);
-        let receivers: Vec<Receiver> =
-            partitions.map(|partition| Receiver { partition: partition.id, tokens: partition.tokens }).collect();
-        if receivers.is_empty() { Err(IndexWriteError::NoReceivers) } else { Ok(receivers) }
+        sending.confirm_all(&mut self.session).await;
+        sending.into_result()
     }
 
     fn record_backlog(&self, oldest_ms: Option<u64>) {
