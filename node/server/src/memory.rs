@@ -27,8 +27,6 @@ pub struct MemoryBudget {
     pub replies: u64,
     /// Budget for commands forwarded by other nodes. Their replies have a separate budget of the same size.
     pub forwarded: u64,
-    /// Idempotency tokens of transactions.
-    pub request_tokens: u64,
     /// Row changes (effects) of writes that have been evaluated but not yet applied.
     pub effects: u64,
     pub accelerator: u64,
@@ -49,7 +47,6 @@ impl MemoryBudget {
             requests: (memory / 16).max(LARGEST_REQUEST_BYTES),
             replies: (memory / 8).max(REPLIES_BYTES_MIN),
             forwarded: (memory / 64).max(FORWARDED_BYTES_MIN),
-            request_tokens: memory / 16,
             effects: (memory / 16).max(EFFECTS_BYTES_MIN),
             accelerator: accelerator.unwrap_or(memory / 16),
             storage: memory / 8,
@@ -66,7 +63,7 @@ impl MemoryBudget {
     pub fn total(&self) -> u64 {
         let MemoryBudget { headroom, unauthenticated, requests, replies, forwarded, effects, .. } = *self;
         let parts = [headroom, unauthenticated, requests, replies, 2 * forwarded, effects];
-        parts.into_iter().chain([self.request_tokens, self.accelerator, self.storage]).fold(0, u64::saturating_add)
+        parts.into_iter().chain([self.accelerator, self.storage]).fold(0, u64::saturating_add)
     }
 }
 

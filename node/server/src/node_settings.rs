@@ -100,7 +100,6 @@ impl NodeSettings {
         settings.sns = self.events.sns(self.clients.tls.is_some());
         settings.workflows.retention = self.events.workflow_retention;
         settings.workflows.memory_bytes = as_usize(self.memory.0 / 16);
-        settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
         settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
         settings.replica.read_threads_max = read_threads_max();

@@ -266,7 +266,8 @@ impl PartitionState {
             return stator_rows::items::every_items_bounds(self.progress.table, self.progress.tokens);
         }
         let local = self.local_indexes().iter().map(|index| index.number);
-        let of_features = self.parts.item_indexes().chain(crate::messages::index(self));
+        let of_requests = self.parts.transactions.requests.indexes();
+        let of_features = self.parts.item_indexes().chain(of_requests).chain(crate::messages::index(self));
         items_bounds(self.progress.table, self.progress.tokens, local, of_features)
     }
 

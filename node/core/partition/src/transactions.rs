@@ -12,6 +12,7 @@ mod in_flight;
 mod journal;
 mod read;
 mod reading;
+mod requests;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -136,9 +137,8 @@ pub enum TransactionChange {
         token: String,
         /// The record to keep for the token.
         request: RememberedRequest,
-        /// The partition key hash of the transaction's first item. After a split, only its owner keeps the record. If
-        /// it is `None`, both successors do.
-        home: Option<Token>,
+        /// The partition key hash of the transaction's first item.
+        home: Token,
     },
     /// Drops the request tokens of old transactions.
     ForgetRequests {

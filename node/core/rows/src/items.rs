@@ -28,6 +28,11 @@ pub const EXPIRIES: IndexNumber = IndexNumber(u16::MAX - 1);
 /// deleted.
 pub const TOMBSTONES: IndexNumber = IndexNumber(u16::MAX - 2);
 
+/// Reserved index numbers in the keys of the rows that record the request tokens of committed transactions. Each holds
+/// one generation of tokens, which is deleted as one range.
+pub const REQUEST_TOKENS: [IndexNumber; 3] =
+    [IndexNumber(u16::MAX - 3), IndexNumber(u16::MAX - 4), IndexNumber(u16::MAX - 5)];
+
 /// Index number in the keys of the rows of durable messages. Their system table has no local index, so they use the
 /// first one's number, and the partitions of other tables have no further key range to clear or check.
 pub const MESSAGES: IndexNumber = IndexNumber(1);
@@ -155,5 +160,6 @@ pub fn items_bounds(
 /// Returns every key range in the `Items` column family that could hold rows of a partition, without needing the table
 /// description.
 pub fn every_items_bounds(table: TableId, tokens: TokenRange) -> Vec<Bounds> {
-    items_bounds(table, tokens, (1..=LOCAL_INDEXES_MAX).map(IndexNumber), [EXPIRIES, TOMBSTONES].into_iter())
+    let of_features = [EXPIRIES, TOMBSTONES].into_iter().chain(REQUEST_TOKENS);
+    items_bounds(table, tokens, (1..=LOCAL_INDEXES_MAX).map(IndexNumber), of_features)
 }

@@ -122,7 +122,6 @@ impl Node {
             meters: Meters::new(deps.replica_settings.throttling, replica_metrics.clone()),
             rounds: Arc::default(),
             compaction_lock: Arc::default(),
-            request_tokens: Arc::default(),
             effects_memory: Arc::default(),
             disk_reads: DiskReads::default(),
             claims: Arc::default(),

@@ -446,8 +446,8 @@ impl Leader {
             let expiry_ms = self.shared.request_tokens.expiry_time_ms(clock.wall_ms(), clock.elapsed());
             (state.low_water_mark_due(now_ms), state.requests_due(expiry_ms))
         };
-        // Wake a quiescent Raft group only to expire request tokens, because their memory limit is shared with other
-        // partitions. Dropping old command ids can wait.
+        // Wake a quiescent Raft group only to expire request tokens, because a client may use one again after ten
+        // minutes. Dropping old command ids can wait.
         if self.needs_waking() {
             if requests_due.is_some() && self.waking.is_none() {
                 self.wake();

@@ -38,7 +38,7 @@ use stator_rows::expiry::{self, Window};
 use std::{
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -64,8 +64,6 @@ pub struct ReplicaDeps {
     pub rounds: Arc<Rounds>,
     /// Held while the space of a removed replica is freed, so that many removals occupy only one thread.
     pub compaction_lock: Arc<tokio::sync::Mutex<()>>,
-    /// The total number of request tokens held by the node's replicas.
-    pub request_tokens: Arc<AtomicUsize>,
     pub effects_memory: Arc<EffectsMemory>,
     pub disk_reads: DiskReads,
     pub claims: Arc<Claims>,

@@ -1,5 +1,4 @@
-//! Counts the request tokens that a node's replicas hold in memory, and decides when they may expire. Each token is
-//! kept for ten minutes, and SDKs send one with every transaction.
+//! Decides when the request tokens of a partition's transactions may expire.
 //!
 //! If a token expires early, a retried transaction can be applied twice. So a token expires only when ten minutes have
 //! passed on the wall clock, and this replica has also held it for ten minutes on the monotonic clock.
@@ -9,10 +8,7 @@ use stator_commands::transactions::REQUEST_AGE_MS_MAX;
 use stator_partition::{Entry, parts::PartChange, transactions::TransactionChange};
 use std::{
     collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -20,8 +16,6 @@ const LIFETIME: Duration = Duration::from_millis(REQUEST_AGE_MS_MAX);
 /// Request tokens that arrive within this interval are kept until the same time and share one [`Hold`]. A replica
 /// therefore tracks at most about 120 holds.
 const HOLD_INTERVAL: Duration = Duration::from_secs(5);
-/// Approximate memory per request token, in bytes.
-const TOKEN_BYTES: usize = 300;
 
 /// Keeps request tokens until the monotonic time `until`, if their transactions were decided at or after the wall-clock
 /// time `decided_ms`.
@@ -30,20 +24,15 @@ struct Hold {
     until: Duration,
 }
 
-/// Tracks the request tokens of one replica: their number, which is included in the node's total, and how long they
-/// must at least be kept ([`Hold`]).
+/// Tracks whether a replica has request tokens, and how long they must at least be kept ([`Hold`]).
+#[derive(Default)]
 pub(crate) struct RequestTokens {
-    own: AtomicUsize,
-    of_node: Arc<AtomicUsize>,
+    has_any: AtomicBool,
     /// The minimum retention times of request tokens, ordered by `until`.
     holds: Mutex<VecDeque<Hold>>,
 }
 
 impl RequestTokens {
-    pub fn new(of_node: Arc<AtomicUsize>) -> RequestTokens {
-        RequestTokens { own: AtomicUsize::new(0), of_node, holds: Mutex::default() }
-    }
-
     /// Starts the retention timer for the request tokens in a log entry. The tokens cannot expire before it runs out.
     /// Followers start the timer too, so that a new leader need not restart it.
     pub fn hold_tokens_of(&self, entry: &Entry, now: impl FnOnce() -> Duration) {
@@ -83,25 +72,11 @@ impl RequestTokens {
         active.map(|hold| hold.decided_ms.saturating_add(REQUEST_AGE_MS_MAX)).fold(wall_ms, u64::min)
     }
 
-    pub fn set(&self, count: usize) {
-        let before = self.own.swap(count, Ordering::Relaxed);
-        if count != before {
-            // Atomic addition wraps around, so this also works when the count decreases.
-            self.of_node.fetch_add(count.wrapping_sub(before), Ordering::Relaxed);
-        }
+    pub fn set(&self, has_any: bool) {
+        self.has_any.store(has_any, Ordering::Relaxed);
     }
 
     pub fn is_empty(&self) -> bool {
-        self.own.load(Ordering::Relaxed) == 0
-    }
-
-    pub fn bytes_of_node(&self) -> usize {
-        self.of_node.load(Ordering::Relaxed).saturating_mul(TOKEN_BYTES)
-    }
-}
-
-impl Drop for RequestTokens {
-    fn drop(&mut self) {
-        self.set(0);
+        !self.has_any.load(Ordering::Relaxed)
     }
 }

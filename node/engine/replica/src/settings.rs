@@ -20,9 +20,6 @@ pub struct Settings {
     pub read_threads_max: usize,
     /// How often a leader checks for expired command ids and request tokens.
     pub cleanup_interval: Duration,
-    /// Memory limit in bytes for the request tokens of all replicas on the node. Above it, leaders throttle
-    /// transactions that have a new request token.
-    pub request_tokens_bytes_max: usize,
     /// Memory limit in bytes for the evaluated but not yet applied writes (effects) of all leaders on the node. Above
     /// the limit, large writes are refused as `Overloaded`.
     pub effects_bytes_max: usize,
@@ -43,7 +40,6 @@ impl Default for Settings {
             batch_time_slice: Duration::from_millis(50),
             read_threads_max: 8,
             cleanup_interval: Duration::from_secs(5),
-            request_tokens_bytes_max: 256 << 20,
             effects_bytes_max: 256 << 20,
             ingest_bytes_min: 4 << 20,
             lease_reads: true,

@@ -181,7 +181,7 @@ impl Shared {
                 broken: AtomicBool::new(false),
                 closed: AtomicBool::new(false),
             },
-            request_tokens: RequestTokens::new(deps.request_tokens.clone()),
+            request_tokens: RequestTokens::default(),
             effects_memory: deps.effects_memory.clone(),
             retirement: Retirement::new(deps.claims.clone()),
         };
@@ -215,7 +215,7 @@ impl Shared {
         self.due.messages.reset();
         self.retirement.follow(&state);
         self.publish_feed_status(&state);
-        self.request_tokens.set(state.requests_count());
+        self.request_tokens.set(state.has_requests());
         self.request_tokens.hold_all(self.environment.clock.elapsed());
         self.set_applied(applied);
         self.health.installing.store(false, Ordering::Release);

@@ -141,7 +141,7 @@ impl PartitionStateMachine {
         self.follow_retirement(&state);
         self.shared.set_applied(applied);
         self.shared.publish_feed_status(&state);
-        self.shared.request_tokens.set(state.requests_count());
+        self.shared.request_tokens.set(state.has_requests());
         drop(state);
         self.shared.notify(notices, self.leads.load(Ordering::Acquire));
         Ok(())

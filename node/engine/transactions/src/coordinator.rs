@@ -347,6 +347,7 @@ impl Coordinator {
             prepared: prepared.timestamp,
             participants: participants.clone(),
             request: transaction.request.clone(),
+            home: transaction.home.token,
         };
         let decide = Decide { transaction: transaction.id, verdict };
         let home = Part::single(transaction.home, ());

@@ -192,29 +192,3 @@ pub(super) fn home_partition_down(seed: u64) -> ScenarioResult {
         result
     })
 }
-
-pub(super) fn many_tokens(seed: u64) -> ScenarioResult {
-    let mut settings = AllSettings::default();
-    settings.replica.request_tokens_bytes_max = 1;
-    run_scenario(seed, settings, async |ctx| {
-        let mut result = ScenarioResult::default();
-        let elsewhere = ctx.pk(0, false);
-        for (after_s, pk, token, expected) in [
-            (0, PK, "first", 200),
-            (1, &elsewhere, "second", 400),
-            (0, PK, "first", 200),
-            (640, &elsewhere, "third", 200),
-        ] {
-            sleep(Duration::from_secs(after_s)).await;
-            let mut body = ScenarioContext::put_all(&[pk], 1);
-            body["ClientRequestToken"] = token.into();
-            let (status, reply) =
-                ctx.ask(TABLE_NODES[0], Operation::TransactWriteItems, body, NODE_TIMEOUT).await.unwrap_or_default();
-            result.record(
-                (status != expected)
-                    .then(|| format!("unexpected status {status} for the {token} request token: {reply}")),
-            );
-        }
-        result
-    })
-}

@@ -209,8 +209,6 @@ scenarios! {
     /// Many transactions wait for a partition that has no majority, while an unrelated transaction loses its
     /// coordinator.
     HOME_PARTITION_DOWN = "home-partition-down", impairments::home_partition_down;
-    /// The stored client request tokens reach their memory limit, and the partitions that hold them then quiesce.
-    MANY_TOKENS = "many-tokens", impairments::many_tokens;
     /// The object store fails for half a minute during each upload of a backup: the base snapshot, the change segments,
     /// and each manifest.
     FAILING_STORE = "failing-store", archive::failing_store;

@@ -67,7 +67,8 @@ async fn try_commit(
     pk: &str,
     (transaction, prepared): (TransactionId, Timestamp),
 ) -> bool {
-    let verdict = Verdict::Commit { prepared, participants: vec![location_of(ctx.table, pk)], request: None };
+    let participants = vec![location_of(ctx.table, pk)];
+    let verdict = Verdict::Commit { prepared, participants, request: None, home: home.token };
     ask(&ctx.cluster, home, Decide { transaction, verdict }).await != Decision::Aborted
 }
 

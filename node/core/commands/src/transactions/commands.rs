@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
 use stator_expression::{Condition, Path, Test, Update};
 use stator_item::{
-    Key, Timestamp,
+    Key, Timestamp, Token,
     size::{ITEM_BYTES_MAX, item_size_encoded, key_size},
 };
 
@@ -186,6 +186,8 @@ pub enum Verdict {
         participants: Vec<ItemLocation>,
         /// The request token to record with the commit, if any.
         request: Option<RequestToken>,
+        /// The partition key hash of the transaction's first item, under which the request token is recorded.
+        home: Token,
     },
     /// Aborts the transaction. Any node may propose this.
     Abort,

@@ -59,7 +59,7 @@ proptest! {
         leader.write(&prepare.into()).expect("the prepare should succeed");
         leader.write(&Decide { transaction: id(2), verdict: Verdict::Abort }.into()).expect("the abort should succeed");
         let request = Some(RequestToken { token: "token".to_owned(), payload: 1 });
-        let verdict = Verdict::Commit { prepared: Timestamp::MIN, participants: vec![home], request };
+        let verdict = Verdict::Commit { prepared: Timestamp::MIN, participants: vec![home], request, home: home.token };
         leader.write(&Decide { transaction: id(3), verdict }.into()).expect("the commit should succeed");
 
         let at = at(&leader, token);
@@ -73,7 +73,7 @@ proptest! {
         }
         for half in [&left.transactions, &right.transactions] {
             prop_assert!(half.is_aborted(id(2)), "both children must know the transaction's decision");
-            prop_assert!(half.committed(id(3)).is_some() && half.request("token").is_some());
+            prop_assert!(half.committed(id(3)).is_some() && half.requests.indexes().count() == 1);
             let restarted = reloaded(half, &at.progress);
             let intents = |transactions: &Transactions| transactions.intents_of(id(1)).cloned().collect::<Vec<_>>();
             prop_assert_eq!(intents(&restarted), intents(half));

@@ -358,7 +358,12 @@ fn replicated_write_waits_for_the_transaction_on_its_item() {
         (1, vec!["a=2 x=1".to_owned()]),
         "only the locked item should wait"
     );
-    let commit = Verdict::Commit { prepared: prepared.timestamp, participants: Vec::new(), request: None };
+    let commit = Verdict::Commit {
+        prepared: prepared.timestamp,
+        participants: Vec::new(),
+        request: None,
+        home: stator_item::Token::MIN,
+    };
     let Ok(Reply::Decided(_)) = fixture.0[1].write(&Decide { transaction, verdict: commit }.into()) else { panic!() };
     let committed = Some(fixture.0[1].replica.state.last_timestamp());
     fixture.0[1].write(&Finish { transaction, committed }.into()).expect("finishing the transaction should succeed");

@@ -4,7 +4,7 @@
 //! Guarantees: within a partition, either all writes of a transaction produce row changes or intents, or none does. A
 //! recorded commit or abort decision is never replaced. Only the transaction that owns an intent can write its item.
 
-use super::{IntendedChange, Intent, RememberedRequest, ReplacedItem, TransactionChange};
+use super::{IntendedChange, Intent, RememberedRequest, ReplacedItem, TransactionChange, requests};
 use crate::{
     command::Write,
     effects::{Effects, ItemEffects},
@@ -59,7 +59,9 @@ struct Batch<'c, 't> {
 
 impl Write for TransactOne {
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
-        written_rows(self.writes.iter().map(TransactionWrite::key), table)
+        let mut rows = written_rows(self.writes.iter().map(TransactionWrite::key), table);
+        rows.extend(requests::rows_needed(table.id, home_of(self), self.request.as_ref()));
+        rows
     }
 
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -69,7 +71,9 @@ impl Write for TransactOne {
 
 impl Write for Prepare {
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
-        written_rows(self.writes.iter().map(TransactionWrite::key), table)
+        let mut rows = written_rows(self.writes.iter().map(TransactionWrite::key), table);
+        rows.extend(requests::rows_needed(table.id, self.home.token, self.request.as_ref()));
+        rows
     }
 
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -77,8 +81,14 @@ impl Write for Prepare {
     }
 }
 
+/// Returns the partition key hash of the transaction's first item.
+fn home_of(one: &TransactOne) -> Token {
+    one.writes.first().map(|write| write.key().token()).unwrap_or_default()
+}
+
 fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactOne) -> Result<Outcome, WriteError> {
-    if let Some(repeated) = check_request_token(reading, one.request.as_ref())? {
+    let home = home_of(one);
+    if let Some(repeated) = check_request_token(reading, home, one.request.as_ref())? {
         return Ok((None, ctx.timestamp, Ok(Reply::Repeated(repeated))));
     }
     if let Some(others) = &one.others
@@ -100,7 +110,6 @@ fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactO
     }
     if let Some(request) = &one.request {
         let transaction = one.others.as_ref().map(|others| others.transaction);
-        let home = one.writes.first().map(|write| write.key().token());
         effects.parts.push(ctx.remember_request(request, transaction, home));
     }
     if let Some(PreparedParticipants { transaction, participants, .. }) = &one.others {
@@ -135,7 +144,8 @@ fn prepare_intents(
     reading: &mut EvalReader<'_>,
     prepare: &Prepare,
 ) -> Result<Outcome, WriteError> {
-    if let Some(repeated) = check_request_token(reading, prepare.request.as_ref())? {
+    let request = prepare.request.as_ref().filter(|_| prepare.home.table == reading.state().table());
+    if let Some(repeated) = check_request_token(reading, prepare.home.token, request)? {
         return Ok((None, ctx.timestamp, Ok(Reply::Repeated(repeated))));
     }
     if reading.state().parts.transactions.is_full() {
@@ -175,18 +185,16 @@ fn prepare_intents(
 }
 
 /// If a transaction with this `ClientRequestToken` has already committed, returns the reply for the retry. Fails if the
-/// token was used for a different request, or if it is new and the partition cannot store more tokens.
+/// token was used for a different request.
 fn check_request_token(
     reading: &mut EvalReader<'_>,
+    home: Token,
     request: Option<&RequestToken>,
-) -> Result<Option<DuplicateRequest>, Refusal> {
+) -> Result<Option<DuplicateRequest>, WriteError> {
     let Some(request) = request else { return Ok(None) };
-    let Some(remembered) = remembered_request(reading, request) else {
-        let has_capacity = reading.state().parts.transactions.has_request_capacity();
-        return if has_capacity { Ok(None) } else { Err(Refusal::Overloaded) };
-    };
+    let Some(remembered) = remembered_request(reading, home, request)? else { return Ok(None) };
     if remembered.payload != request.payload {
-        return Err(Refusal::TokenMismatch);
+        return Err(Refusal::TokenMismatch.into());
     }
     let unfinished = remembered.transaction.and_then(|transaction| match reading.decision(transaction) {
         Some(Decision::Committed(committed)) => Some((transaction, committed)),
@@ -265,17 +273,20 @@ impl Batch<'_, '_> {
 
 /// Looks up a request token, which is valid until [`ForgetRequests`] removes it. Its age is not checked here, because
 /// the wall clock may jump.
-fn remembered_request(reading: &mut EvalReader<'_>, request: &RequestToken) -> Option<RememberedRequest> {
-    reading.request(&request.token).filter(|_| !stator_mutants::is(Mutant::ForgetRequestTokens))
+fn remembered_request(
+    reading: &mut EvalReader<'_>,
+    home: Token,
+    request: &RequestToken,
+) -> Result<Option<RememberedRequest>, ReadError> {
+    // The rows under another partition's hash are in the same store, but this replica may see them in any state.
+    if !reading.state().tokens().contains(home) || stator_mutants::is(Mutant::ForgetRequestTokens) {
+        return Ok(None);
+    }
+    reading.request(home, &request.token)
 }
 
 impl EvalContext<'_> {
-    fn remember_request(
-        &self,
-        request: &RequestToken,
-        transaction: Option<TransactionId>,
-        home: Option<Token>,
-    ) -> PartChange {
+    fn remember_request(&self, request: &RequestToken, transaction: Option<TransactionId>, home: Token) -> PartChange {
         let token = request.token.clone();
         let request = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
         PartChange::Transactions(TransactionChange::Remember { token, request, home })
@@ -283,48 +294,53 @@ impl EvalContext<'_> {
 }
 
 impl Write for Decide {
+    fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
+        match &self.verdict {
+            Verdict::Commit { request, home, .. } => requests::rows_needed(table.id, *home, request.as_ref()),
+            Verdict::Abort => Vec::new(),
+        }
+    }
+
     fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
-        Ok(decide(ctx, reading, self))
+        decide(ctx, reading, self)
     }
 }
 
 /// Records the proposed commit or abort decision, unless the transaction is already decided.
-fn decide(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, decide: &Decide) -> Outcome {
+fn decide(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, decide: &Decide) -> Result<Outcome, ReadError> {
     let existing = reading.decision(decide.transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
     if let Some(decision) = existing {
-        return (None, ctx.timestamp, Ok(Reply::Decided(decision)));
+        return Ok((None, ctx.timestamp, Ok(Reply::Decided(decision))));
     }
     let is_too_late = is_too_late(reading, decide.transaction);
     let (decision, timestamp, request) = match &decide.verdict {
         Verdict::Abort if is_too_late || stator_mutants::is(Mutant::ForgetAborts) => {
-            return (None, ctx.timestamp, Ok(Reply::Decided(Decision::Aborted)));
+            return Ok((None, ctx.timestamp, Ok(Reply::Decided(Decision::Aborted))));
         }
-        Verdict::Commit { .. } if is_too_late => return ctx.refused(Refusal::TooOld),
+        Verdict::Commit { .. } if is_too_late => return Ok(ctx.refused(Refusal::TooOld)),
         Verdict::Abort => (Decision::Aborted, ctx.timestamp, None),
-        Verdict::Commit { prepared, participants, request } => {
+        Verdict::Commit { prepared, participants, request, home } => {
             let later = prepared.next(ctx.now.wall_ms, ctx.now.node);
             let timestamp = ctx.timestamp.max(later);
             (
                 Decision::Committed(CommitRecord { timestamp, participants: participants.clone() }),
                 timestamp,
-                request.as_ref(),
+                request.as_ref().map(|request| (request, *home)),
             )
         }
     };
     let mut effects = Effects::default();
-    if let Some(request) = request {
+    if let Some((request, home)) = request {
         // Another transaction with the same request token may have committed since this one prepared.
-        if let Some(other) = remembered_request(reading, request) {
+        if let Some(other) = remembered_request(reading, home, request)? {
             let is_same = other.payload == request.payload;
-            return ctx.refused(if is_same { Refusal::TransactionInProgress } else { Refusal::TokenMismatch });
+            return Ok(ctx.refused(if is_same { Refusal::TransactionInProgress } else { Refusal::TokenMismatch }));
         }
-        // The home has prepared like the other participants, so its intents name the transaction's first item.
-        let home = reading.intents_of(decide.transaction).values().next().map(|intent| intent.home.token);
         effects.parts.push(ctx.remember_request(request, Some(decide.transaction), home));
     }
     let change = TransactionChange::Decide { transaction: decide.transaction, decision: decision.clone() };
     effects.parts.push(PartChange::Transactions(change));
-    (Some(effects), timestamp, Ok(Reply::Decided(decision)))
+    Ok((Some(effects), timestamp, Ok(Reply::Decided(decision))))
 }
 
 impl Write for Finish {

@@ -7,6 +7,7 @@ use stator_commands::{
     EntryNumber,
     transactions::{CommitRecord, Decision, TransactionId},
 };
+use stator_item::Token;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// An unapplied value, with the number of the log entry that carries it.
@@ -25,7 +26,8 @@ pub struct TransactionsInFlight {
     /// Commit records by transaction. `None` means that the record is being dropped.
     committed: BTreeMap<TransactionId, InFlight<Option<CommitRecord>>>,
     aborted: BTreeMap<TransactionId, EntryNumber>,
-    requests: BTreeMap<String, InFlight<RememberedRequest>>,
+    /// Request tokens, by the partition key hash of their transaction's first item and their text.
+    requests: BTreeMap<(Token, String), InFlight<RememberedRequest>>,
     /// The current values of the items on which this leader prepared intents. Kept even after the prepare is applied,
     /// so that committing the intent needs no second read.
     replaced: BTreeMap<Bytes, ReplacedItem>,
@@ -57,8 +59,8 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
             TransactionChange::Forget { transaction } => {
                 self.committed.insert(*transaction, (None, entry));
             }
-            TransactionChange::Remember { token, request, .. } => {
-                self.requests.insert(token.clone(), (request.clone(), entry));
+            TransactionChange::Remember { token, request, home } => {
+                self.requests.insert((*home, token.clone()), (request.clone(), entry));
             }
             // Ignore the removal of request tokens here, because the tokens stay valid until the log entry that removes
             // them is applied.
@@ -107,8 +109,8 @@ impl TransactionsInFlight {
     }
 
     /// Returns the unapplied record of a request token, if any.
-    pub fn request(&self, token: &str) -> Option<&InFlight<RememberedRequest>> {
-        self.requests.get(token)
+    pub fn request(&self, home: Token, token: &str) -> Option<&InFlight<RememberedRequest>> {
+        self.requests.get(&(home, token.to_owned()))
     }
 
     /// Returns the commit time of each request token whose log entry is not yet applied, in milliseconds since 1970.

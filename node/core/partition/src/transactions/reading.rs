@@ -1,7 +1,7 @@
 //! The transaction state that the leader evaluates commands against: the applied state plus the changes in log entries
 //! that are not yet applied.
 
-use super::{Intent, RememberedRequest, ReplacedItem};
+use super::{Intent, ReplacedItem};
 use crate::evaluate::EvalReader;
 use bytes::Bytes;
 use stator_commands::transactions::{Decision, TransactionId};
@@ -88,16 +88,5 @@ impl EvalReader<'_> {
             };
         }
         self.state().parts.transactions.committed_all().any(|transaction| !forgotten.contains(&transaction))
-    }
-
-    /// Returns the record of a request token, if the partition remembers the token.
-    pub fn request(&mut self, token: &str) -> Option<RememberedRequest> {
-        match self.in_flight().transactions.request(token) {
-            Some((request, entry)) => {
-                self.depend_on(*entry);
-                Some(request.clone())
-            }
-            None => self.state().parts.transactions.request(token).cloned(),
-        }
     }
 }

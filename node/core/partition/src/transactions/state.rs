@@ -1,17 +1,18 @@
 //! The intents, commit and abort records, and request tokens of one partition.
 //!
-//! Bounds: intents are limited by size ([`INTENTS_BYTES_MAX`]) and request tokens by count ([`REQUESTS_MAX`]). Both
-//! limits are checked before more are accepted. Abort records are limited by age and count: the oldest are dropped by
-//! advancing the low-water mark, the start time before which transactions are rejected. Commit records are limited by
-//! the intents that they belong to.
+//! Bounds: intents are limited by size ([`INTENTS_BYTES_MAX`]), which is checked before more are accepted. Abort
+//! records are limited by age and count: the oldest are dropped by advancing the low-water mark, the start time before
+//! which transactions are rejected. Commit records are limited by the intents that they belong to. Request tokens are
+//! rows, and are limited only by their age.
 
 mod resize;
 #[cfg(test)]
 mod tests;
 
 use super::{
-    IntendedChange, Intent, ReadTransactions, RememberedRequest, TransactionChange, TransactionsInFlight,
+    IntendedChange, Intent, ReadTransactions, TransactionChange, TransactionsInFlight,
     journal::{Journal, LiveRecords, RecordId, StoredRow},
+    requests::Requests,
 };
 use crate::{
     evaluate::EvalReader,
@@ -25,10 +26,10 @@ use stator_catalog::PartitionDescription;
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber, Refusal,
-    transactions::{CommitRecord, Decision, ItemLocation, REQUEST_AGE_MS_MAX, TransactionId},
+    transactions::{CommitRecord, Decision, ItemLocation, TransactionId},
 };
 use stator_format::first_version;
-use stator_item::{TableId, Token};
+use stator_item::TableId;
 use stator_mutants::Mutant;
 use stator_rows::ReadError;
 use std::{
@@ -39,9 +40,6 @@ use std::{
 
 /// The total size in bytes of a partition's intents at which further prepares are rejected.
 pub(crate) const INTENTS_BYTES_MAX: usize = 64 << 20;
-/// Maximum number of request tokens per partition. At the limit, requests with a new token are rejected, because
-/// dropping a token early would break idempotency.
-pub(crate) const REQUESTS_MAX: usize = 1 << 19;
 
 /// A transaction that has state in this partition and still has to be completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,16 +87,6 @@ struct Aborted;
 
 first_version!(1, Aborted => "aborted transaction");
 
-/// The value of a request token's row.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct StoredRequest {
-    request: RememberedRequest,
-    /// The partition key hash of the transaction's first item, if it is known.
-    home: Option<Token>,
-}
-
-first_version!(1, StoredRequest => "request token");
-
 /// A partition's transaction state: intents, commit and abort records, and request tokens.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Transactions {
@@ -108,8 +96,7 @@ pub struct Transactions {
     of_transaction: BTreeMap<TransactionId, BTreeSet<Bytes>>,
     intents_bytes: usize,
     aborted: BTreeSet<TransactionId>,
-    requests: BTreeMap<String, StoredRequest>,
-    requests_by_age: BTreeSet<(u64, String)>,
+    pub(crate) requests: Requests,
 }
 
 impl Transactions {
@@ -144,11 +131,6 @@ impl Transactions {
         self.journal.has_capacity(&self.open, bytes)
     }
 
-    /// Returns whether the number of request tokens is below its limit.
-    pub fn has_request_capacity(&self) -> bool {
-        self.requests.len() < REQUESTS_MAX
-    }
-
     /// Returns the transaction's commit record, if the partition has one.
     pub fn committed(&self, transaction: TransactionId) -> Option<&CommitRecord> {
         self.open.committed.get(&transaction)
@@ -162,11 +144,6 @@ impl Transactions {
     /// Returns the ids of all transactions that have a commit record.
     pub fn committed_all(&self) -> impl Iterator<Item = TransactionId> {
         self.open.committed.keys().copied()
-    }
-
-    /// Returns the record of a request token, if the partition remembers the token.
-    pub fn request(&self, token: &str) -> Option<&RememberedRequest> {
-        self.requests.get(token).map(|stored| &stored.request)
     }
 
     /// Returns whether the partition has neither intents nor commit records.
@@ -187,16 +164,6 @@ impl Transactions {
             Some(UnfinishedTransaction::Intent { transaction: *transaction, home: intent.home, location })
         });
         committed.chain(intents)
-    }
-
-    /// Returns the cutoff time in milliseconds before which request tokens can be dropped, or `None` if no cleanup is
-    /// due.
-    pub fn requests_due(&self, now_ms: u64) -> Option<u64> {
-        let (oldest_ms, _) = self.requests_by_age.first()?;
-        let before_ms = now_ms.checked_sub(REQUEST_AGE_MS_MAX)?;
-        // Wait until the oldest request token has been expired for 10 seconds, so that tokens are dropped in batches.
-        let is_due = oldest_ms.saturating_add(REQUEST_AGE_MS_MAX / 60) < before_ms;
-        is_due.then_some(before_ms)
     }
 
     fn load_journal(&mut self, entry: EntryNumber, row: StoredRow) -> Result<(), ReadError> {
@@ -244,25 +211,6 @@ impl Transactions {
         }
         Some(intent)
     }
-
-    /// Records a request token. If that replaces a record with another commit time, returns that time.
-    fn remember(&mut self, token: String, stored: StoredRequest) -> Option<u64> {
-        let decided_ms = stored.request.decided_ms;
-        self.requests_by_age.insert((decided_ms, token.clone()));
-        let former_ms = self.requests.insert(token.clone(), stored)?.request.decided_ms;
-        if former_ms == decided_ms {
-            return None;
-        }
-        self.requests_by_age.remove(&(former_ms, token));
-        Some(former_ms)
-    }
-
-    fn put_request(&mut self, token: String, stored: StoredRequest, at: &mut ApplyContext<'_>) {
-        at.put(tag::REQUEST, &request_key(stored.request.decided_ms, &token), &stored);
-        if let Some(former_ms) = self.remember(token.clone(), stored) {
-            at.delete(tag::REQUEST, &request_key(former_ms, &token));
-        }
-    }
 }
 
 impl Part for Transactions {
@@ -280,17 +228,7 @@ impl Part for Transactions {
                 self.aborted.insert(TransactionId::from_bytes(rest).ok_or_else(damaged)?);
                 Ok(())
             }
-            _ => {
-                let (decided_ms, token) = rest.split_first_chunk::<8>().ok_or_else(damaged)?;
-                let token = String::from_utf8(token.to_vec()).map_err(|_| damaged())?;
-                let stored: StoredRequest = stored(value)?;
-                if stored.request.decided_ms != u64::from_be_bytes(*decided_ms) {
-                    let mismatch = "the time in a request token's key does not match its value";
-                    return Err(ReadError::damaged("state row", mismatch));
-                }
-                self.remember(token, stored);
-                Ok(())
-            }
+            _ => Requests::load(value).map(|requests| self.requests = requests),
         }
     }
 
@@ -326,15 +264,9 @@ impl Part for Transactions {
                 self.journal.remove(RecordId::Commit(transaction));
             }
             TransactionChange::Remember { token, request, home } => {
-                self.put_request(token, StoredRequest { request, home }, at);
+                self.requests.remember((home, &token), &request, at);
             }
-            TransactionChange::ForgetRequests { before_ms } => {
-                let kept = self.requests_by_age.split_off(&(before_ms, String::new()));
-                for (_, token) in mem::replace(&mut self.requests_by_age, kept) {
-                    self.requests.remove(&token);
-                }
-                at.delete_below(tag::REQUEST, Some(&request_key(before_ms, "")));
-            }
+            TransactionChange::ForgetRequests { before_ms } => self.requests.forget(before_ms, at),
         }
     }
 
@@ -426,12 +358,6 @@ impl Part for Transactions {
     }
 }
 
-/// Returns the row key suffix for a request token. The time comes first, so that expired tokens can be deleted as one
-/// range.
-fn request_key(decided_ms: u64, token: &str) -> Vec<u8> {
-    [&decided_ms.to_be_bytes()[..], token.as_bytes()].concat()
-}
-
 impl PartitionState {
     /// Returns the transactions that still have a commit record or intents in this partition.
     pub fn unfinished_transactions(&self) -> impl Iterator<Item = UnfinishedTransaction> {
@@ -443,14 +369,14 @@ impl PartitionState {
         self.parts.transactions.has_no_unfinished_transactions()
     }
 
-    /// Returns the number of remembered request tokens.
-    pub fn requests_count(&self) -> usize {
-        self.parts.transactions.requests.len()
+    /// Returns whether the partition has request tokens that must expire.
+    pub fn has_requests(&self) -> bool {
+        self.parts.transactions.requests.indexes().next().is_some()
     }
 
     /// Returns the cutoff time in milliseconds before which request tokens should be dropped, or `None` if no cleanup
     /// is due.
     pub fn requests_due(&self, now_ms: u64) -> Option<u64> {
-        self.parts.transactions.requests_due(now_ms)
+        self.parts.transactions.requests.due(now_ms)
     }
 }

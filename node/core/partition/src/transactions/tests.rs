@@ -67,7 +67,7 @@ pub(super) fn prepare(number: u128, writes: Vec<TransactionWrite>, request: Opti
 }
 
 pub(super) fn commit(number: u128, prepared: Timestamp, request: Option<RequestToken>) -> Command {
-    let verdict = Verdict::Commit { prepared, participants: vec![HOME], request };
+    let verdict = Verdict::Commit { prepared, participants: vec![HOME], request, home: HOME.token };
     Command::Decide(Box::new(Decide { transaction: id(number), verdict }))
 }
 
@@ -324,7 +324,7 @@ fn partition_that_decides_a_transaction_commits_and_applies_its_writes_in_one_co
     let again = decide_with(2, &["update a=1 ADD n :1"], prepared, request("token", 5));
     let Ok(Reply::Repeated(repeated)) = leader.write(&again) else { panic!("expected a duplicate request") };
     assert_eq!(repeated.unfinished.map(|(transaction, _)| transaction), Some(id(1)));
-    let other = decide_with(3, &["put a=2"], prepared, request("token", 6));
+    let other = decide_with(3, &["put a=1"], prepared, request("token", 6));
     assert_eq!(leader.write(&other), Err(Refusal::TokenMismatch));
     assert_eq!(leader.write(&forget(1)), Ok(Reply::Done));
     assert!(leader.replica.state.has_no_unfinished_transactions());

@@ -104,7 +104,12 @@ fn write_that_times_out_and_then_finds_log_full_has_unknown_outcome() {
 #[test]
 fn write_that_may_have_been_applied_reports_a_timeout_if_its_table_is_then_deleted() {
     let decide = |verdict| Command::from(Decide { transaction: TransactionId::default(), verdict });
-    let commit = decide(Verdict::Commit { prepared: Timestamp::default(), participants: Vec::new(), request: None });
+    let commit = decide(Verdict::Commit {
+        prepared: Timestamp::default(),
+        participants: Vec::new(),
+        request: None,
+        home: Token::MIN,
+    });
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         for (deliveries, attempt) in failed_attempts() {

@@ -164,7 +164,7 @@ impl Evaluation {
             // Returning here discards the evaluated writes, so the throttled command changes nothing.
             return refuse(reply_to, Refusal::Throttled(throttled.clone()));
         }
-        let Ok(reservation) = reserve_memory(shared, &request.command, &evaluated) else {
+        let Ok(reservation) = effects_memory::reserve(shared, &request.command, evaluated.effects.as_ref()) else {
             return refuse(reply_to, Refusal::Overloaded);
         };
         let is_paid = is_already_charged(request.attempt, &evaluated);
@@ -299,24 +299,6 @@ fn refuse(reply_to: oneshot::Sender<Result<Reply, Refusal>>, refusal: Refusal) -
 fn is_already_charged(attempt: Attempt, evaluated: &EvalResult) -> bool {
     let is_duplicate = attempt == Attempt::Repeated || matches!(evaluated.reply, Ok(Reply::Prepared(_)));
     evaluated.effects.is_none() && is_duplicate
-}
-
-/// Checks that the node has memory for the command's request token, and reserves memory for the command's pending
-/// writes.
-fn reserve_memory(shared: &Shared, command: &Command, evaluated: &EvalResult) -> Result<Option<Reservation>, Refusal> {
-    if exceeds_token_memory(shared, command, evaluated) {
-        shared.metrics.overloaded();
-        return Err(Refusal::Overloaded);
-    }
-    effects_memory::reserve(shared, command, evaluated.effects.as_ref())
-}
-
-/// Returns whether the command has a new request token while the node's memory for tokens is exhausted.
-fn exceeds_token_memory(shared: &Shared, command: &Command, evaluated: &EvalResult) -> bool {
-    command.has_request_token()
-        && evaluated.effects.is_some()
-        && !refers_to_earlier_request(&evaluated.reply)
-        && shared.request_tokens.bytes_of_node() >= shared.settings.request_tokens_bytes_max
 }
 
 /// Returns whether the reply refers to an earlier request with the same request token. Such a reply must not be

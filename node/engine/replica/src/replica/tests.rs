@@ -70,10 +70,10 @@ async fn replica_recovers_from_durable_rows_and_log_after_a_crash() {
     host.node.disk.flush().unwrap();
     host.send(transact(put("b", 2), token("t", 1))).await.unwrap();
     host.replica.close().await;
-    let node = host.node.clone();
+    let (node, shared) = (host.node.clone(), Arc::downgrade(&host.replica.shared));
     drop(host);
     sleep(SECOND).await;
-    assert_eq!(node.request_tokens(), 0, "no task may keep the closed replica alive");
+    assert_eq!(shared.strong_count(), 0, "no task may keep the closed replica alive");
     node.disk.memory.crash(|_| 0);
     let host = Host::open(node, &partition()).await;
     host.wait_for_lease().await;

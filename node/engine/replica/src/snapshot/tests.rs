@@ -110,7 +110,7 @@ async fn snapshot_replaces_the_whole_partition_and_leaves_adjacent_ones_unchange
         let shared = &receiver.shared;
         assert_eq!((receiver.applied().unwrap(), shared.feed_status.borrow().clone()), (applied, feed_status));
         assert_eq!(*shared.state.read(), state);
-        assert_eq!((shared.unusable(), to.request_tokens()), (None, 1));
+        assert_eq!((shared.unusable(), shared.request_tokens.is_empty()), (None, false));
         assert!(
             shared.due.no_expiry_before_s.load(Ordering::Acquire) <= 50,
             "the installed items must be checked for expiry"

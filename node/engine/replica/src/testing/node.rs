@@ -190,7 +190,6 @@ impl Node {
             region_clocks: Arc::default(),
             rounds: Arc::default(),
             compaction_lock: Arc::default(),
-            request_tokens: Arc::default(),
             effects_memory: Arc::default(),
             disk_reads: crate::DiskReads::default(),
             claims: Arc::default(),
@@ -210,10 +209,6 @@ impl Node {
 
     pub fn must_stop(&self) -> bool {
         self.deps.failure.borrow().is_some()
-    }
-
-    pub fn request_tokens(&self) -> usize {
-        self.deps.request_tokens.load(Ordering::Relaxed)
     }
 
     pub fn replica_id(&self, partition: PartitionId) -> ReplicaId {

@@ -98,7 +98,8 @@ async fn transaction_prepares_all_partitions_if_prepare_and_commit_do_not_fit_in
         > forget a";
     assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace.to_owned()));
     let participants = locations(&writes, &[0, 1, 2, 3, 4]);
-    let verdict = Verdict::Commit { prepared: prepared_in('a'), participants, request: request() };
+    let home = writes[0].location.token;
+    let verdict = Verdict::Commit { prepared: prepared_in('a'), participants, request: request(), home };
     assert_eq!(commands(&partitions, "commit"), [Decide { transaction: transaction(&partitions), verdict }.into()]);
 }
 

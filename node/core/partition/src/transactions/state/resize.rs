@@ -1,28 +1,25 @@
 //! The transaction state of the successors of a split or merge.
 
-use super::{Aborted, Transactions, request_key};
+use super::{Aborted, Transactions};
 use crate::{
     keys::tag,
     parts::{ApplyContext, Merge, Split},
-    transactions::journal::Journal,
+    transactions::{journal::Journal, requests::Requests},
 };
 use stator_commands::transactions::TransactionId;
 use stator_item::Token;
 
 /// Returns the state of the successor that `owns` a part of the source's partition key hashes.
 ///
-/// Intents follow their item, and request tokens the first item of their transaction. Decisions do not name that item,
-/// so both successors get them, and each finishes and drops its copy of a commit record.
+/// Intents follow their item. Decisions do not name the first item of their transaction, so both successors get
+/// them, and each finishes and drops its copy of a commit record.
 pub(super) fn half(source: &Transactions, at: &Split, owns: impl Fn(Token) -> bool) -> Transactions {
     let mut half = Transactions { aborted: source.aborted.clone(), ..Transactions::default() };
     half.open.committed = source.open.committed.clone();
     for (row_key, intent) in source.open.intents.iter().filter(|(_, intent)| owns(intent.key.token())) {
         half.add_intent(row_key.clone(), intent.clone());
     }
-    let requests = source.requests.iter().filter(|(_, stored)| stored.home.is_none_or(&owns));
-    half.requests = requests.map(|(token, stored)| (token.clone(), stored.clone())).collect();
-    let by_age = half.requests.iter().map(|(token, stored)| (stored.request.decided_ms, token.clone()));
-    half.requests_by_age = by_age.collect();
+    half.requests = source.requests.clone();
     half.journal = Journal::of(&half.open, at.progress.last_entry);
     half
 }
@@ -38,13 +35,8 @@ pub(super) fn union(sources: [&Transactions; 2], at: &Merge) -> Transactions {
         for (row_key, intent) in &source.open.intents {
             merged.add_intent(row_key.clone(), intent.clone());
         }
-        for (token, stored) in &source.requests {
-            // Two requests can use a token only if its first use has expired, so keep the later one.
-            if merged.request(token).is_none_or(|other| other.decided_ms < stored.request.decided_ms) {
-                merged.remember(token.clone(), stored.clone());
-            }
-        }
     }
+    merged.requests = Requests::merge(&sources[0].requests, &sources[1].requests);
     merged.journal = Journal::of(&merged.open, at.left.last_entry.max(at.right.last_entry));
     merged
 }
@@ -55,7 +47,7 @@ pub(super) fn write_rows(state: &Transactions, at: &mut ApplyContext<'_>) {
     for transaction in &state.aborted {
         at.put(tag::ABORTED, &transaction.to_bytes(), &Aborted);
     }
-    for (token, stored) in &state.requests {
-        at.put(tag::REQUEST, &request_key(stored.request.decided_ms, token), stored);
+    if state.requests != Requests::default() {
+        state.requests.write_row(at);
     }
 }

@@ -31,20 +31,6 @@ fn transaction_is_rejected_as_overloaded_while_pending_writes_use_too_much_memor
 }
 
 #[test]
-fn new_request_token_is_rejected_at_the_token_limit() {
-    let mut leader = Leader::of(table(false, false));
-    let request = RememberedRequest { payload: 1, transaction: None, decided_ms: leader.now_ms };
-    let remembered = StoredRequest { request, home: None };
-    let tokens = (0..REQUESTS_MAX).map(|number| format!("{number:06}"));
-    leader.replica.state.parts.transactions.requests = tokens.map(|token| (token, remembered.clone())).collect();
-    let with = |token: &str| put(Some(RequestToken { token: token.to_owned(), payload: 1 }));
-    assert_eq!(leader.evaluate(&with("new")).reply, Err(Refusal::Overloaded));
-    assert!(matches!(leader.evaluate(&with("000007")).reply, Ok(Reply::Repeated(_))));
-    leader.replica.state.parts.transactions.requests.pop_first();
-    assert!(leader.evaluate(&with("new")).reply.is_ok());
-}
-
-#[test]
 fn cleanup_drops_the_oldest_records_of_aborted_transactions_when_there_are_too_many() {
     let count = REMEMBERED_COUNT_MAX as u64;
     let mut transactions =

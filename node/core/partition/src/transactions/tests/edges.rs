@@ -106,7 +106,8 @@ fn forget_command_deletes_commit_records_but_keeps_abort_records() {
     assert_eq!([1, 2, 3, 4].map(|number| decision_of(&leader, number).is_some()), [false, true, false, true]);
     leader.write(&forget(2)).unwrap();
     leader.write(&Close.into()).unwrap();
-    assert_eq!((decision_of(&leader, 4), leader.replica.state.requests_count()), (Some(Decision::Aborted), 0));
+    assert_eq!((decision_of(&leader, 4), leader.replica.state.has_requests()), (Some(Decision::Aborted), false));
+    assert_eq!(leader.replica.store.family(FamilyKind::Items).count(), 0);
 }
 
 #[test]

@@ -101,23 +101,57 @@ fn request_token_is_recorded_for_a_no_op_transaction_but_not_for_a_cancelled_one
     assert_eq!(leader.write(&delete), REPEATED);
 }
 
-#[test]
-fn cleanup_drops_client_request_tokens_of_transactions_committed_before_the_cutoff() {
-    let mut leader = Leader::of(table(false, false));
-    let put = |token| one(&["put a=1"], request(token, 1));
-    let late_ms = 2_000 + REQUEST_AGE_MS_MAX;
-    for (now_ms, token) in [(1_000, "oldest"), (2_000, "old"), (late_ms - 1, "young"), (late_ms, "newest")] {
-        leader.now_ms = now_ms;
-        assert!(matches!(leader.write(&put(token)), Ok(Reply::Transacted(_))));
-    }
-    let state = &leader.replica.state;
-    assert_eq!(state.requests_due(late_ms + 1_000), None, "tokens are dropped in batches");
-    assert_eq!(state.requests_due(late_ms + 60_000), Some(62_000), "tokens younger than ten minutes must be kept");
-    for (before_ms, count) in [(2_000, 3), (2_001, 2), (late_ms, 1)] {
+fn token_rows(leader: &Leader) -> usize {
+    leader.replica.store.family(FamilyKind::Items).count()
+}
+
+/// Drops the expired request tokens, as a leader does.
+fn clean_up(leader: &mut Leader) {
+    if let Some(before_ms) = leader.replica.state.requests_due(leader.now_ms) {
         leader.write(&ForgetRequests { before_ms }.into()).unwrap();
-        assert_eq!(leader.replica.state.requests_count(), count, "before {before_ms}");
     }
-    assert_eq!(leader.write(&put("newest")), REPEATED);
+}
+
+#[test]
+fn request_token_expires_after_ten_minutes_and_its_row_is_deleted_within_twenty() {
+    const MINUTE_MS: u64 = 60_000;
+    // A token from a clock that was a day ahead must not keep the rows of later ones.
+    for has_jumped in [false, true] {
+        let mut leader = Leader::of(table(false, false));
+        let delete = |minute: u64| one(&["delete a=1"], request(&minute.to_string(), 1));
+        if has_jumped {
+            leader.now_ms = 1_440 * MINUTE_MS;
+            leader.write(&delete(1_440)).unwrap();
+        }
+        for minute in 0..60 {
+            leader.now_ms = 1_000 + minute * MINUTE_MS;
+            clean_up(&mut leader);
+            assert!(matches!(leader.write(&delete(minute)), Ok(Reply::Transacted(_))));
+            for earlier in 0..=minute {
+                let is_known = leader.evaluate(&delete(earlier)).reply == REPEATED;
+                leader.discard_in_flight();
+                assert_eq!(is_known, minute - earlier <= 10, "token of minute {earlier} in minute {minute}");
+            }
+            assert!(token_rows(&leader) <= if has_jumped { 34 } else { 22 }, "in minute {minute}");
+        }
+        leader.now_ms = 1_500 * MINUTE_MS;
+        clean_up(&mut leader);
+        assert_eq!((token_rows(&leader), leader.replica.state.has_requests()), (0, false));
+    }
+}
+
+#[test]
+fn request_tokens_add_nothing_to_the_state_in_memory_and_are_in_snapshots() {
+    let mut leader = Leader::of(table(false, false));
+    let mut commit = |number: u32| {
+        leader.write(&one(&["delete a=1"], request(&number.to_string(), 1))).unwrap();
+        leader.replica.state.parts.transactions.clone()
+    };
+    let first = commit(0);
+    assert!((1..50).all(|number| commit(number) == first));
+    let bounds = leader.replica.state.items_bounds();
+    let is_covered = |key: &Vec<u8>| bounds.iter().any(|(start, end)| key >= start && Some(key) < end.as_ref());
+    assert_eq!(leader.replica.store.family(FamilyKind::Items).filter(|(key, _)| is_covered(key)).count(), 50);
 }
 
 #[test]

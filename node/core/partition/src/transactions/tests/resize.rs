@@ -17,26 +17,31 @@ fn puts() -> [String; 2] {
     [0, 3].map(|quarter| format!("put {}", key_in_quarter(quarter)))
 }
 
-fn tokens_of(leader: &Leader) -> Vec<&'static str> {
-    let transactions = &leader.replica.state.parts.transactions;
-    ["left", "right", "decided"].into_iter().filter(|token| transactions.request(token).is_some()).collect()
-}
-
 #[test]
-fn split_gives_a_request_token_only_to_the_owner_of_the_first_item_and_merge_keeps_all() {
+fn request_token_follows_the_first_item_through_splits_and_merges_and_expires_there() {
     let (mut source, [in_left, in_right]) = (Leader::of(table(false, false)), puts());
-    source.write(&one(&[&in_left, &in_right], request("left", 1))).unwrap();
-    source.write(&one(&[&in_right, &in_left], request("right", 2))).unwrap();
-    source.write(&prepare(1, writes(&[&in_right]), None)).unwrap();
-    source.write(&commit(1, Timestamp::MIN, request("decided", 3))).unwrap();
+    let [first, second] =
+        [(&in_left, "first"), (&in_right, "second")].map(|(put, token)| one(&[put], request(token, 1)));
+    let is_repeated = |leader: &mut Leader, command: &Command| matches!(leader.write(command), Ok(Reply::Repeated(_)));
+    let expire = |leader: &mut Leader, before_ms| send_write(leader, ForgetRequests { before_ms });
+    assert!(!is_repeated(&mut source, &first) && !is_repeated(&mut source, &second));
 
     let [mut left, mut right] = split(&mut source, MIDDLE);
-    assert_eq!((tokens_of(&left), tokens_of(&right)), (vec!["left", "decided"], vec!["right"]));
     assert_eq!(source.replica.state.parts.transactions, Default::default());
+    assert!(is_repeated(&mut left, &first) && is_repeated(&mut right, &second));
+    // The right half moves on to another generation, and its first token expires.
+    let [later, latest] = ["later", "latest"].map(|token| one(&[&in_right], request(token, 1)));
+    right.now_ms = 30_000;
+    assert!(!is_repeated(&mut right, &later));
+    expire(&mut right, 20_000);
+    assert!(!is_repeated(&mut right, &latest));
+
     let mut merged = merge(&mut left, &mut right);
-    assert_eq!(tokens_of(&merged), ["left", "right", "decided"]);
-    assert!(matches!(merged.write(&one(&[&in_right, &in_left], request("right", 2))), Ok(Reply::Repeated(_))));
-    assert_eq!(split(&mut merged, MIDDLE).each_ref().map(tokens_of), [vec!["left", "decided"], vec!["right"]]);
+    assert!([&first, &later, &latest].into_iter().all(|command| is_repeated(&mut merged, command)));
+    expire(&mut merged, 20_000);
+    assert!(is_repeated(&mut merged, &later) && !is_repeated(&mut merged, &second));
+    expire(&mut merged, u64::MAX);
+    assert_eq!(merged.replica.store.family(FamilyKind::Items).count(), 2, "only the items are left");
 }
 
 #[test]

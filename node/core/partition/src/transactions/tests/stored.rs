@@ -2,20 +2,6 @@
 
 use super::*;
 
-#[test]
-fn load_fails_if_key_and_value_of_a_request_token_row_have_different_timestamps() {
-    let mut leader = Leader::of(table(false, false));
-    leader.write(&one(&["put a=1"], request("token", 1))).expect("the transaction commits");
-    let (start, _) = keys::tag_bounds(PARTITION, keys::tag::REQUEST);
-    let rows = leader.replica.store.rows.get_mut(&FamilyKind::State).expect("the partition has state rows");
-    let mut key = rows.keys().find(|key| key.starts_with(&start)).expect("the token has a row").clone();
-    let row = rows.remove(&key).expect("the row exists");
-    key[start.len()] ^= 1;
-    rows.insert(key, row);
-    let loaded = PartitionState::load(PARTITION, &leader.replica.store).map_err(|error| error.to_string());
-    assert!(loaded.as_ref().is_err_and(|error| error.contains("does not match its value")), "{loaded:?}");
-}
-
 /// Returns the number of stored transaction journal rows. The test harness already checks their contents after every
 /// log entry.
 fn journal_rows(leader: &Leader) -> usize {

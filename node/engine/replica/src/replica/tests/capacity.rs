@@ -76,7 +76,7 @@ async fn table_over_capacity_admits_only_retries_and_internal_commands() {
     }
     assert!(refused.has_changed().unwrap());
     assert!(matches!(host.replica.ask(put("b", 1)).await, Err(Refusal::Throttled(_))));
-    assert_eq!((consumed(&host), node.request_tokens()), ([6, 20, 0, 0], 0));
+    assert_eq!((consumed(&host), host.replica.shared.request_tokens.is_empty()), ([6, 20, 0, 0], true));
     for command in [Command::from(insert("b", 2)), get("a").into()] {
         host.submit(node.retry(&node.request(command))).await.unwrap();
     }

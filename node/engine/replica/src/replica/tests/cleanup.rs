@@ -77,13 +77,13 @@ async fn writes_are_not_refused_as_too_old_after_a_forward_clock_jump_is_correct
 #[tokio::test(start_paused = true)]
 async fn request_tokens_expire_in_an_idle_quiescent_group() {
     let hosts = Setup::quiescing().voters::<3>().await;
-    let held = || hosts.each_ref().map(|host| host.node.request_tokens());
+    let held = || hosts.each_ref().map(|host| !host.replica.shared.request_tokens.is_empty());
     hosts[0].send(transact(put("a", 1), token("t", 1))).await.unwrap();
     sleep(Duration::from_millis(REQUEST_AGE_MS_MAX)).await;
-    assert_eq!((held(), hosts[0].replica.group().activity()), ([1; 3], stator_consensus::Activity::Quiescent));
+    assert_eq!((held(), hosts[0].replica.group().activity()), ([true; 3], stator_consensus::Activity::Quiescent));
     assert!(has_old_ids(&hosts[0]), "a quiescent group must not be woken just to drop old command ids");
     sleep(30 * SECOND).await;
-    assert_eq!((held(), has_old_ids(&hosts[0])), ([0; 3], false));
+    assert_eq!((held(), has_old_ids(&hosts[0])), ([false; 3], false));
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,23 +99,6 @@ async fn request_token_does_not_expire_early_after_a_clock_jump_or_a_state_reloa
     }
     sleep(630 * SECOND).await;
     assert!(matches!(host.send(request()).await, Ok(Reply::Transacted(_))));
-}
-
-#[tokio::test(start_paused = true)]
-async fn node_at_request_token_memory_limit_refuses_only_new_tokens() {
-    let host = Setup::with(Settings { request_tokens_bytes_max: 600, ..Settings::default() }).single_voter().await;
-    let other_partition = fill(&host.node, &partition_of(TABLE, 8, TokenRange::slice(0, 9)), "other");
-    let known = || transact(put("a", 1), token("known", 1));
-    host.send(known()).await.unwrap();
-    let new = || transact(insert("b", 1), token("new", 1));
-    assert_eq!(host.send(new()).await, Err(Refusal::Overloaded));
-    for request in [host.node.request(known()), host.node.retry(&host.node.request(known()))] {
-        assert!(matches!(host.submit(request).await, Ok(Reply::Repeated(_))));
-    }
-    assert!(matches!(host.send(transact(insert("a", 1), token("new", 1))).await, Err(Refusal::Cancelled(_))));
-    host.send(transact(put("c", 1), None)).await.unwrap();
-    drop(other_partition);
-    assert!(matches!(host.send(new()).await, Ok(Reply::Transacted(_))));
 }
 
 #[tokio::test(start_paused = true)]
