@@ -22,7 +22,7 @@ use crate::{
     },
     reply::{Refusal, Reply},
     resize::{CorrectCounts, DescribeResize, Drain, Resize},
-    streams::{AddSegment, DescribeShards, FindRecord, MaintainStreams, ReadShard},
+    streams::{AddSegment, DescribeShards, DescribeShardsUnlessRetired, FindRecord, MaintainStreams, ReadShard},
     transactions::{
         Decide, Finish, Forget, ForgetRequests, GetDecision, Prepare, TransactGet, TransactOne, TransactionWrite,
     },
@@ -170,6 +170,8 @@ macro_rules! with_commands {
             read Search(Search as Box<Search>),
             /// Lists a stream's shards.
             read DescribeShards(DescribeShards as DescribeShards),
+            /// Lists a stream's shards, unless the partition is retired.
+            read DescribeShardsUnlessRetired(DescribeShardsUnlessRetired as DescribeShardsUnlessRetired),
             /// Finds a position in a stream shard to read from.
             read FindRecord(FindRecord as FindRecord),
             /// Reads records from a stream shard.

@@ -1,6 +1,6 @@
 //! Commands that split and merge partitions.
 
-use crate::{Command, command::impl_ask, items::IndexCount};
+use crate::{Command, command::impl_ask, items::IndexCount, streams::DescribeShardsUnlessRetired};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{MappingId, ResizePlan, archive::ChainId};
 use stator_item::{PartitionId, RegionId, TableId};
@@ -117,6 +117,14 @@ impl Command {
                 | Command::ChangeDestination(_)
                 | Command::ReadDestination(_)
         )
+    }
+
+    /// Returns the variant of the command that a retired partition refuses, if it has one.
+    pub fn unless_retired(self) -> Option<Command> {
+        match self {
+            Command::DescribeShards(describe) => Some(DescribeShardsUnlessRetired(describe).into()),
+            _ => None,
+        }
     }
 
     /// Returns whether the command changes table settings, which all partitions of a table must share.

@@ -50,6 +50,10 @@ pub struct DescribeShards {
     pub shards_max: u64,
 }
 
+/// Like [`DescribeShards`], but a retired partition refuses it, and so names its successors.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DescribeShardsUnlessRetired(pub DescribeShards);
+
 /// A read that resolves a position in a shard to the sequence number from which to read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FindRecord {

@@ -1,13 +1,13 @@
 //! Rounds over a table's partitions that include the retired ones, for commands that those still serve.
 //!
 //! A retired partition answers such a command as usual, so the reply does not show that the partition has successors.
-//! The catalog lists them only after they have accepted writes. A round therefore asks each partition, after its reply,
-//! whether it has retired.
+//! The catalog lists them only after they have accepted writes. A round therefore sends a variant of the command that a
+//! retired partition refuses. If there is none, it asks each partition, after its reply, whether it has retired.
 
-use crate::{Deadline, PartitionClient};
+use crate::{Deadline, PartitionClient, SubmitOptions};
 use futures::{StreamExt, stream};
 use stator_catalog::{Catalog, PartitionDescription, Resizes};
-use stator_commands::{Ask, Refusal, items::Count};
+use stator_commands::{Ask, Command, Refusal, items::Count};
 use stator_item::{PartitionId, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,18 +88,94 @@ impl dyn PartitionClient + '_ {
         deadline: Deadline,
     ) -> (Vec<PartitionId>, Result<A::Answer, Refusal>) {
         let mut successors = Resizes(catalog).successors(partition).to_vec();
-        if successors.is_empty() {
+        let as_command: Command = command.clone().into();
+        if let Some(variant) = as_command.unless_retired().filter(|_| successors.is_empty()) {
+            match self.submit_to(partition, variant, SubmitOptions::strong(deadline)).await {
+                Err(Refusal::Retired { successors: found }) if !found.is_empty() => {
+                    successors.extend(found.iter().map(|successor| successor.id));
+                }
+                outcome => return (successors, A::parse_outcome(outcome)),
+            }
+        } else if successors.is_empty() {
             let answer = match self.ask_partition(partition, command.clone(), deadline).await {
                 Ok(answer) => answer,
                 Err(refusal) => return (successors, Err(refusal)),
             };
             match self.successors_of(partition, deadline).await {
                 Ok(found) if found.is_empty() => return (successors, Ok(answer)),
-                // Ask again, because the answer may be from before the retirement, with a shard that is still open.
+                // Ask again, because the answer may be from before the retirement.
                 Ok(found) => successors.extend(found.iter().map(|successor| successor.id)),
                 Err(refusal) => return (successors, Err(refusal)),
             }
         }
         (successors, self.ask_partition(partition, command, deadline).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Consistency;
+    use futures::future::ready;
+    use stator_catalog::{StreamLabel, TableDescription};
+    use stator_commands::{Reply, streams::DescribeShards};
+    use stator_environment::BoxFuture;
+    use stator_item::{Timestamp, Token};
+    use std::{
+        sync::{
+            Arc,
+            atomic::{AtomicU64, Ordering},
+        },
+        time::Duration,
+    };
+
+    type Outcome<'a> = BoxFuture<'a, Result<Reply, Refusal>>;
+
+    /// Partitions without shards, which count the commands that they get.
+    #[derive(Default)]
+    struct Counting(AtomicU64);
+
+    impl PartitionClient for Counting {
+        fn submit_to(&self, _: PartitionId, _: Command, _: SubmitOptions) -> Outcome<'_> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Box::pin(ready(Ok(Reply::Shards(Vec::new()))))
+        }
+
+        fn table<'a>(
+            &'a self,
+            _: &'a str,
+            _: Deadline,
+        ) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>> {
+            unreachable!()
+        }
+
+        fn submit(&self, _: TableId, _: Token, _: Command, _: Consistency, _: Deadline) -> Outcome<'_> {
+            unreachable!()
+        }
+
+        fn new_start_ts(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn submit_with_start_ts(&self, _: TableId, _: Token, _: Command, _: Timestamp, _: Deadline) -> Outcome<'_> {
+            unreachable!()
+        }
+
+        fn partition_of(&self, _: TableId, _: Token) -> Option<Arc<PartitionDescription>> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test]
+    async fn listing_shards_asks_each_partition_once() {
+        for count in [1, 32] {
+            let (counting, catalog) = (Counting::default(), Catalog::default());
+            let client: &dyn PartitionClient = &counting;
+            let command = DescribeShards { stream: StreamLabel(1), after: None, shards_max: 1 };
+            let partitions = (&catalog, (1..=count).map(PartitionId).collect());
+            let outcomes = client.ask_with_descendants(partitions, &command, Deadline(Duration::ZERO)).await;
+            assert!(outcomes.iter().all(|one| one.outcome.is_ok()));
+            assert_eq!((outcomes.len() as u64, counting.0.into_inner()), (count, count));
+        }
     }
 }

@@ -10,7 +10,10 @@ use stator_catalog::StreamLabel;
 use stator_changelog::{ChangeRecord, Lineage, SequenceNumber, Shard, ShardId, StreamSegment};
 use stator_commands::{
     Refusal, Reply,
-    streams::{ArchivedQuery, ArchivedRead, DescribeShards, FindRecord, PageBuilder, ReadShard, ShardPosition},
+    streams::{
+        ArchivedQuery, ArchivedRead, DescribeShards, DescribeShardsUnlessRetired, FindRecord, PageBuilder, ReadShard,
+        ShardPosition,
+    },
 };
 use stator_mutants::{Mutant, is};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until};
@@ -27,6 +30,12 @@ type Answer<T> = Result<Result<T, Refusal>, ReadError>;
 impl Read for DescribeShards {
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> command::Answer {
         Ok(Ok(Reply::Shards(list_shards(state, self.stream, self.after, self.shards_max))))
+    }
+}
+
+impl Read for DescribeShardsUnlessRetired {
+    fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> command::Answer {
+        self.0.read(state, rows)
     }
 }
 

@@ -47,7 +47,7 @@ pub use execute_transaction::{ExecuteTransaction, Transaction};
 pub use get_item::GetItem;
 pub use key_reads::KeyReads;
 pub use model::{ReadConsistency, TableReference};
-pub use paging::Paging;
+pub use paging::{Paging, SCAN_PARTITIONS_MAX};
 pub use put_item::PutItem;
 pub use query::Query;
 pub use record::{RecordCondition, put_of_record};

@@ -1,7 +1,12 @@
 //! The state machine that runs one Query or Scan across partitions. It decides which page to request next and when to
 //! stop.
 //!
-//! It stops at `Limit`, after the item that reaches 1 MB, or at the end of the requested range.
+//! It stops at `Limit`, after the item that reaches 1 MB, at the end of the requested range, or soon after it has read
+//! [`SCAN_PARTITIONS_MAX`] partitions.
+
+mod sparse;
+
+pub use sparse::SCAN_PARTITIONS_MAX;
 
 use super::model::ReadConsistency;
 use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
@@ -66,6 +71,9 @@ pub struct Paging {
     items_left: Option<u64>,
     bytes_left: u64,
     found: PageReply,
+    partitions_read: usize,
+    /// The tokens that were read last, if they had no items.
+    empty: Option<TokenRange>,
 }
 
 /// An error that prevents a Query or Scan from starting.
@@ -124,6 +132,8 @@ impl Paging {
             items_left: items_max,
             bytes_left: PAGE_BYTES_MAX,
             found: PageReply::default(),
+            partitions_read: 0,
+            empty: None,
         }
     }
 
@@ -174,6 +184,7 @@ impl Paging {
     /// Adds a page to the results and advances the read position. `partition` is the key hash range of the partition
     /// that returned the page.
     pub fn absorb(&mut self, partition: TokenRange, reply: PageReply) {
+        self.count_partition(partition, reply.scanned_count);
         let found = &mut self.found;
         found.items.extend(reply.items);
         found.count += reply.count;

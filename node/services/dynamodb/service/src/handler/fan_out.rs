@@ -19,7 +19,7 @@ use stator_commands::{
 };
 use stator_dynamodb_api::{
     ApiError,
-    operation::{BatchCommand, KeyReads, Paging, ReadConsistency, RoutedCommand, VectorSearch},
+    operation::{BatchCommand, KeyReads, Paging, ReadConsistency, RoutedCommand, SCAN_PARTITIONS_MAX, VectorSearch},
 };
 use stator_gateway::{PAGE_BYTES_MAX, ReplyMemory};
 use stator_item::{NodeId, TableId, Token, size::ITEM_BYTES_MAX};
@@ -38,9 +38,6 @@ const COUNT_CONCURRENT_MAX: usize = 16;
 const COUNT_ROUNDS_MAX: usize = 3;
 /// Maximum number of partitions that one vector search queries concurrently.
 const SEARCH_CONCURRENT_MAX: usize = 16;
-/// Limit on the capacity check before a Query or Scan: only the nodes of this many of the partitions that it may read
-/// are asked.
-const ADMISSION_PARTITIONS_MAX: usize = 128;
 
 pub(crate) fn consistency(read: ReadConsistency) -> Consistency {
     match read {
@@ -104,7 +101,7 @@ pub(crate) async fn pages(
     let table_id = paging.table_id(table);
     let range = paging.remaining_tokens();
     let starts = partitions(client, table_id, range).map(|partition| partition.tokens.first.max(range.first));
-    let starts = starts.take(ADMISSION_PARTITIONS_MAX);
+    let starts = starts.take(SCAN_PARTITIONS_MAX);
     let mut admitted_by = admit_pages(client, table_id, starts, consistency(read), deadline).await?;
     while let Some(token) = paging.next_token() {
         // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
@@ -115,7 +112,10 @@ pub(crate) async fn pages(
         }
         match read_range(client, &partition, paging.remaining_tokens(), page, consistency(read), deadline).await {
             Err(Refusal::Retired { .. }) if is_replaced(client, &partition) => {}
-            outcome => paging.absorb(partition.tokens, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?),
+            outcome => {
+                paging.absorb(partition.tokens, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
+                paging.limit_partitions(table);
+            }
         }
     }
     Ok(())
@@ -220,8 +220,13 @@ pub(crate) async fn search(
     // Divides a range among its partitions. The search resumes after the row key `after` in all of them, because row
     // keys are ordered by token.
     let divide = |range: TokenRange, after: Option<Bytes>| {
-        let pieces = partitions(client, index_id, range)
-            .filter_map(|partition| Some((range.intersection(&partition.tokens)?, partition, after.clone())));
+        // A piece starts after the previous one, which overlaps it if they have merged in between.
+        let mut first = range.first;
+        let pieces = partitions(client, index_id, range).filter_map(|partition| {
+            let piece = TokenRange { first, ..range }.intersection(&partition.tokens)?;
+            first = Token(piece.last.0.saturating_add(1));
+            Some((piece, partition, after.clone()))
+        });
         Some(pieces.collect::<Vec<_>>()).filter(|pieces| !pieces.is_empty()).ok_or_else(ApiError::unavailable)
     };
     let range = vector_search.token().map_or(TokenRange::ALL, |token| TokenRange { first: token, last: token });

@@ -206,6 +206,41 @@ fn run_scan(body: &str) -> (Vec<(PageRange, Option<u64>)>, String) {
 }
 
 #[test]
+fn scan_page_reads_a_bounded_number_of_partitions_and_the_next_one_resumes_there() {
+    let table = table();
+    for count in [1, 32, 1_000, 50_000] {
+        let (mut request, mut pages, mut read) = (serde_json::json!({"TableName": "music"}), 0, 0);
+        while pages == 0 || pages < 10 && !request["ExclusiveStartKey"].is_null() {
+            let mut paging = Scan::parse(request.to_string().as_bytes()).unwrap().paging(&table).unwrap();
+            let first = ((u128::from(paging.next_token().unwrap().0) * u128::from(count)) >> 64) as u64;
+            assert!(pages == 0 || (read - 128..read).contains(&first), "page {pages} starts at {first}, not {read}");
+            read = first;
+            while paging.next_token().is_some() {
+                paging.absorb(TokenRange::slice(read, count), PageReply::default());
+                paging.limit_partitions(&table);
+                read += 1;
+            }
+            assert!(read - first <= 128);
+            let response: serde_json::Value = serde_json::from_slice(&super::body(&paging, &table)).unwrap();
+            (request["ExclusiveStartKey"], pages) = (response["LastEvaluatedKey"].clone(), pages + 1);
+        }
+        assert!(read >= count.min(10 * 100), "{pages} pages have read only {read} of {count} partitions");
+    }
+}
+
+#[test]
+fn scan_page_that_finds_an_item_in_each_of_many_partitions_ends_at_the_next_item() {
+    let mut paging = Scan::parse(br#"{"TableName":"music"}"#).unwrap().paging(&table()).unwrap();
+    for number in 0..=128 {
+        let partition = TokenRange::slice(number, 1_000);
+        let Command::Page(page) = paging.page(partition) else { panic!("expected a page command") };
+        assert_eq!(page.items_max, (number == 128).then_some(1));
+        paging.absorb(partition, PageReply { scanned_count: 1, ..PageReply::default() });
+        paging.limit_partitions(&table());
+    }
+}
+
+#[test]
 fn scan_visits_partitions_in_key_hash_order() {
     let tokens = |number, count| PageRange::Tokens(TokenRange::slice(number, count));
     for (rest, expected) in [

@@ -9,7 +9,7 @@ use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardClose,
 use stator_cluster::Tables;
 use stator_commands::{
     Command, Refusal, Reply,
-    streams::{FindRecord, ShardPosition, ShardRecords, StreamRecord},
+    streams::{DescribeShardsUnlessRetired, FindRecord, ShardPosition, ShardRecords, StreamRecord},
 };
 use stator_environment::Environment;
 use stator_item::PartitionId;
@@ -143,7 +143,7 @@ impl Partitions for Streams {
             Ok::<_, Refusal>(shard.closed.map(|closed| closed.ending.0))
         };
         match request.command {
-            Command::DescribeShards(show) => {
+            Command::DescribeShards(show) | Command::DescribeShardsUnlessRetired(DescribeShardsUnlessRetired(show)) => {
                 Ok(Reply::Shards(log().shards(partition).into_iter().take(show.shards_max as usize).collect()))
             }
             Command::FindRecord(FindRecord { shard, position: ShardPosition::End, .. }) => {

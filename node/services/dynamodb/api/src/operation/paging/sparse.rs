@@ -1,0 +1,64 @@
+//! Ends the page of a Scan that has read many partitions without filling up, so that it makes progress within its
+//! deadline however many are empty.
+//!
+//! `LastEvaluatedKey` must be a key, and the next page starts at its token. So the page ends at the next item, or at a
+//! key that no item has and whose token is in the empty partitions just read.
+
+use super::{Paging, Template, position_token};
+use bytes::Bytes;
+use stator_catalog::{KeyAttribute, TableDescription, TokenRange};
+use stator_commands::items::Position;
+use stator_item::{Key, KeyPart, KeyType, Number, Token};
+
+/// The number of partitions after which a page of a Scan ends as soon as it can.
+pub const SCAN_PARTITIONS_MAX: usize = 128;
+/// A key is sought in a range of this many tokens, which has one key in 4,096.
+const WIDTH_MIN: u64 = 1 << 52;
+/// If none of this many keys is in the range, the page reads another partition.
+const CANDIDATES_MAX: u64 = 1 << 16;
+
+impl Paging {
+    pub(super) fn count_partition(&mut self, partition: TokenRange, scanned_count: u64) {
+        self.partitions_read += 1;
+        // The previous page may have returned items of the token at which this one began.
+        let after_start = self.next.map(|start| Token(start.0.saturating_add(1)));
+        let first = self.empty.map(|empty| empty.first).or(after_start).filter(|_| scanned_count == 0);
+        self.empty = first.map(|first| TokenRange { first, last: partition.last });
+    }
+
+    /// Ends the page, now or at the next item, if it has read [`SCAN_PARTITIONS_MAX`] partitions. Call it after each
+    /// [`absorb`](Paging::absorb).
+    pub fn limit_partitions(&mut self, table: &TableDescription) {
+        if self.next.is_none() || self.partitions_read < SCAN_PARTITIONS_MAX {
+            return;
+        }
+        self.items_left = Some(1);
+        let Some(empty) = self.empty.filter(|empty| empty.last.0.saturating_sub(empty.first.0) >= WIDTH_MIN) else {
+            return;
+        };
+        // The next page reads the partitions after the key again.
+        let empty = TokenRange { first: Token(empty.last.0 - WIDTH_MIN), ..empty };
+        let hash_parts = self.template.global.map(|(_, count)| count);
+        let mut candidates = (0..CANDIDATES_MAX).map(|number| self.template.numbered_position(table, number));
+        if let Some(position) = candidates.find(|position| empty.contains(position_token(position, hash_parts))) {
+            (self.found.stopped, self.next) = (Some(position), None);
+        }
+    }
+}
+
+impl Template {
+    /// Returns the position at which all key attributes have `number` as their value, each in its own type.
+    fn numbered_position(&self, table: &TableDescription, number: u64) -> Position {
+        let part = |attribute: &KeyAttribute| match attribute.key_type {
+            KeyType::String => KeyPart::String(number.to_string()),
+            KeyType::Number => KeyPart::Number(Number::from_u64(number)),
+            KeyType::Binary => KeyPart::Binary(Bytes::copy_from_slice(&number.to_be_bytes())),
+        };
+        let global = self.global.and_then(|(index, _)| table.global_index_by_id(index));
+        Position {
+            key: Key { hash: part(&table.key.hash), range: table.key.range.as_ref().map(part) },
+            index_range: table.local_index_numbered(self.index).map(|index| part(&index.range)),
+            index_key: global.into_iter().flat_map(|index| index.key()).map(part).collect(),
+        }
+    }
+}
