@@ -21,7 +21,9 @@ from ..measuring import TICKS, cpu_seconds, log
 from ..svg import Axis, Panel, Series, chart
 
 TABLE = "stator-bench-items"
-WORKLOADS = {"put": "PutItem", "strong-get": "Strongly consistent GetItem"}
+WORKLOADS = {"put": "PutItem", "strong-get": "Strongly consistent GetItem", "transact": "TransactWriteItems"}
+# Transactions need more items, so that few of them conflict.
+TRANSACTION_FLAGS = ["--request-tokens", "--items", "20000", "--item-bytes", "200"]
 # The result of a stage is the median of this many consecutive windows.
 WINDOWS = 3
 THROTTLED_MIN = 0.9
@@ -31,7 +33,7 @@ OTHER_CORES_MAX = 0.15
 
 def read_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["throughput", "split"])
+    parser.add_argument("--only", choices=["throughput", "transactions", "split"])
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 9], help="the cluster's size in each stage")
     parser.add_argument("--cores", type=float, default=0.15, help="the CPU quota of each node")
     parser.add_argument("--connections", type=int, default=32, help="per node")
@@ -48,7 +50,8 @@ def read_arguments():
 def start_bench(cluster, report, workload, seconds, *more):
     """Starts `stator bench` on a table that it keeps. It spreads its connections over all nodes."""
     command = [clusters.binary(), "bench", "--endpoints", cluster.nodes[0].endpoint, "--workloads", workload]
-    command += ["--items", "2000", "--duration", f"{seconds}s", "--warmup", "500ms", "--keep", "--json", report, *more]
+    command += TRANSACTION_FLAGS if workload == "transact" else ["--items", "2000"]
+    command += ["--duration", f"{seconds}s", "--warmup", "500ms", "--keep", "--json", report, *more]
     keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
     return subprocess.Popen(map(str, command), env=keys, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
@@ -122,7 +125,7 @@ def measure_stage(cluster, quotas, report, workload, arguments):
     """
     is_baseline = len(cluster.nodes) == arguments.nodes[0]
     # On three nodes, every node applies every write, so the balancer has nothing to improve.
-    seconds = arguments.seconds / 3 if workload == "put" and len(cluster.nodes) <= 3 else arguments.seconds
+    seconds = arguments.seconds / 3 if workload != "strong-get" and len(cluster.nodes) <= 3 else arguments.seconds
     windows, end = [], time.monotonic() + seconds
     while len(windows) <= WINDOWS or (time.monotonic() < end and not is_settled(windows)):
         windows.append(measure_window(cluster, quotas, report, workload, arguments))
@@ -134,11 +137,14 @@ def measure_stage(cluster, quotas, report, workload, arguments):
     return result | {"nodes": len(cluster.nodes), "failed": sum(window["failed"] for window in windows)}
 
 
-def measure_throughput(folder, arguments):
-    """Returns each workload's results, one for each stage, and the reasons why the run is not valid."""
-    flags = ["--threads", "1", "--partitions", "1", *arguments.node_flags.split()]
+def measure_throughput(folder, arguments, workloads, *flags):
+    """Returns each workload's results, one for each stage, and the reasons why the run is not valid.
+
+    The first workload creates the tables, and runs while nodes join.
+    """
+    first, flags = workloads[0], ["--threads", "1", *flags, *arguments.node_flags.split()]
     cluster, report = clusters.started_nodes(folder, arguments.nodes[-1], *flags), folder / "report.json"
-    all_nodes, quotas, results = cluster.nodes, [], {workload: [] for workload in WORKLOADS}
+    all_nodes, quotas, results = cluster.nodes, [], {workload: [] for workload in workloads}
     with ExitStack() as cleanup:
         for number, node in enumerate(all_nodes):
             quotas.append(CpuQuota(f"stator-bench-{os.getpid()}-{number}", arguments.cores))
@@ -147,20 +153,20 @@ def measure_throughput(folder, arguments):
             node.wrapper = quotas[-1].wrapper()
         cluster.nodes = all_nodes[: arguments.nodes[0]]
         start_replicated(cluster)
-        measurement(start_bench(cluster, report, "put", 1), report)
+        measurement(start_bench(cluster, report, first, 1), report)
         for count in arguments.nodes:
             joining = all_nodes[len(cluster.nodes) : count]
             if joining:
-                bench = start_bench(cluster, report, "put", arguments.window, "--reuse")
+                bench = start_bench(cluster, report, first, arguments.window, "--reuse")
                 cluster.nodes = cluster.nodes + [node.start() for node in joining]
                 for node in joining:
                     node.wait_ready(120)
                 failed_in_join = measurement(bench, report)["failed"]
             for workload, stages in results.items():
                 stages.append(measure_stage(cluster, quotas[:count], report, workload, arguments))
-            results["put"][-1]["failed"] += failed_in_join if joining else 0
+            results[first][-1]["failed"] += failed_in_join if joining else 0
     problems = ["the binary is a debug build"] if "debug build" in all_nodes[0].log.read_text() else []
-    if results["strong-get"][0]["least_throttled"] < 0.5:
+    if "strong-get" in results and results["strong-get"][0]["least_throttled"] < 0.5:
         problems.append("the baseline of gets is too low, because a node was still mostly idle; raise --seconds")
     for workload, stages in results.items():
         for stage in stages:
@@ -240,12 +246,18 @@ def measure_splits(folder, arguments):
 
 def main():
     arguments, problems = read_arguments(), []
-    if arguments.only != "split":
+    if arguments.only in (None, "throughput"):
         with tempfile.TemporaryDirectory() as folder:
-            results, problems = measure_throughput(Path(folder), arguments)
+            results, problems = measure_throughput(Path(folder), arguments, ["put", "strong-get"], "--partitions", "1")
         arguments.plot.write_text(plot(results), encoding="utf-8")
         print(f"\n{table(results)}\n\nThe plot is in {arguments.plot}", flush=True)
-    if arguments.only != "throughput":
+    if arguments.only in (None, "transactions"):
+        # Without --partitions, so that the table of request tokens splits as nodes join.
+        with tempfile.TemporaryDirectory() as folder:
+            results, more_problems = measure_throughput(Path(folder), arguments, ["transact"])
+        problems += more_problems
+        print(f"\n{table(results)}", flush=True)
+    if arguments.only in (None, "split"):
         with tempfile.TemporaryDirectory() as folder:
             print(f"\n{measure_splits(Path(folder), arguments)}")
     if problems:

@@ -85,6 +85,14 @@ def test_split_and_merge_to_a_count_keep_all_items_and_counts(client, node, tabl
     wait_until(lambda: not partitions(node, table, retired=True), 60, "the deletion of the retired partitions")
 
 
+def test_merge_of_an_index_keeps_its_entries_and_later_writes_reach_it(client, node, table):
+    stator(node, "tables", "split", table, "--index", "by-g", "--count", 3)
+    merged = stator(node, "tables", "merge", table, "--index", "by-g", "--count", 1)
+    assert merged.endswith(f"index {table}/by-g has 1 partition\n")
+    fill(client, table, [len(ITEMS)])
+    wait_until(lambda: items(client, table, IndexName="by-g") == [*ITEMS, item(len(ITEMS))], description="the index")
+
+
 def test_table_traffic_does_not_create_the_system_table_of_messages(client, node, table):
     # No test of this file uses messages. test_kinesis.py checks that `partitions` lists the table once it exists.
     assert items(client, table) == ITEMS and partitions(node, table)

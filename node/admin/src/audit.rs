@@ -176,7 +176,7 @@ fn merge_table(call: calls::MergeTableRequest) -> Value {
         Some(Selection::Count(count)) => (None, Some(count)),
         None => (None, None),
     };
-    json!({ "tableName": call.table, "partition": partition, "count": count })
+    json!({ "tableName": call.table, "indexName": call.index, "partition": partition, "count": count })
 }
 
 fn start_verification(call: calls::StartVerificationRequest) -> Value {

@@ -46,7 +46,7 @@ pub(super) async fn split(admin: &Administration, request: SplitTableRequest) ->
 
 pub(super) async fn merge(admin: &Administration, request: MergeTableRequest) -> Result<Replies, Status> {
     let catalog = newest_catalog(&admin.node).await;
-    let subject = Subject::find(&catalog, &request.table, "")?;
+    let subject = Subject::find(&catalog, &request.table, &request.index)?;
     let goal = Goal::merge(&catalog, &subject, request.selection, follows_capacity(&admin.node))?;
     start(admin, &catalog, subject, goal)
 }

@@ -23,6 +23,7 @@ mod members;
 mod messages;
 mod operators;
 mod outages;
+mod partition_counts;
 mod regressions;
 mod requests;
 mod resized_indexes;

@@ -47,7 +47,7 @@ export function ResizeDialog(props: ChangeProps & { kind: "Split" | "Merge"; par
     const selection = { case: "partition", value: partition.id } as const;
     const progress = await (kind === "Split"
       ? adminStream([SplitTableRequestSchema, ResizeProgressSchema], { table, index, selection })
-      : adminStream([MergeTableRequestSchema, ResizeProgressSchema], { table, selection }));
+      : adminStream([MergeTableRequestSchema, ResizeProgressSchema], { table, index, selection }));
     const outcome = progress.at(-1)?.isRunning ? "is still running" : "has finished";
     toast(`The ${kind.toLowerCase()} of partition ${partition.id} ${outcome}.`);
     onDone();

@@ -8,8 +8,7 @@ import { describeTable } from "../dynamodb/tables/api.ts";
 export function useMergeObstacle(owner = ""): string | undefined {
   const isIndex = owner.includes("/");
   const table = useResource(owner, async (signal) => (owner && !isIndex ? describeTable(owner, signal) : undefined));
-  if (isIndex) return "The partitions of a global index can split, but never merge.";
-  if (!table.data?.LatestStreamArn) return undefined;
+  if (isIndex || !table.data?.LatestStreamArn) return undefined;
   const reason = "Partitions cannot merge while their table has a stream, because a shard can have only one parent.";
   return `${reason} A stream expires a day after it is turned off.`;
 }

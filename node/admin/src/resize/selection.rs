@@ -2,8 +2,8 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_catalog::{
-    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, SystemTable, TABLE_PARTITIONS_MAX,
-    TokenRange, partitions_needed, placement::requested_throughput,
+    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, Resizes, SystemTable,
+    TABLE_PARTITIONS_MAX, TokenRange,
 };
 use stator_item::{KeyPart, KeyType, Number, PartitionId, TableId, Token};
 use stator_proto::admin::{merge_table_request as merge, split_table_request as split};
@@ -22,8 +22,8 @@ pub(super) struct Subject {
 impl Subject {
     /// Finds the global or vector index named `index`, or the table itself if `index` is empty.
     pub fn find(catalog: &Catalog, table: &str, index: &str) -> Result<Subject, Status> {
-        let messages = catalog.system_table(SystemTable::MESSAGES).filter(|messages| messages.name == table);
-        let found = catalog.table(table).or(messages);
+        let system = SystemTable::RESIZABLE.into_iter().find(|system| system.name() == table);
+        let found = catalog.table(table).or_else(|| catalog.system_table(system?));
         let found = found.ok_or_else(|| Status::not_found(format!("table {table} does not exist")))?;
         let table_key = vec![found.key.hash.clone()];
         if index.is_empty() {
@@ -123,9 +123,7 @@ impl Goal {
             None => (Goal::MergeTo(present - 1), present - 1),
         };
         // Below this number, the resize controller would split each merged partition again.
-        let needed = catalog
-            .table_by_id(subject.id)
-            .map_or(1, |table| partitions_needed(requested_throughput(&table.billing, table.warm_throughput)));
+        let needed = Resizes(catalog).minimums().find(|(id, _)| *id == subject.id).map_or(1, |(_, needed)| needed);
         if follows_capacity && remaining < present && (remaining as u64) < needed {
             return Err(Status::failed_precondition(format!(
                 "the capacity or warm throughput of {} needs {needed} partitions, so it cannot merge below that",

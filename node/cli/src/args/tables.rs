@@ -66,6 +66,9 @@ pub struct SplitArgs {
 pub struct MergeArgs {
     /// The table's name
     pub table: String,
+    /// Merge partitions of this global or vector index instead of the table
+    #[arg(long, value_name = "NAME")]
+    pub index: Option<String>,
     /// Merge this partition with the next one, or the last partition with the previous one
     #[arg(long, value_name = "ID", group = "selection")]
     pub partition: Option<u64>,

@@ -62,9 +62,10 @@ fn split_request(SplitArgs { table, index, partition, key, count }: SplitArgs) -
     SplitTableRequest { table, index: index.unwrap_or_default(), selection }
 }
 
-fn merge_request(MergeArgs { table, partition, count }: MergeArgs) -> MergeTableRequest {
+fn merge_request(MergeArgs { table, index, partition, count }: MergeArgs) -> MergeTableRequest {
     use merge_table_request::Selection;
-    MergeTableRequest { table, selection: partition.map(Selection::Partition).or(count.map(Selection::Count)) }
+    let selection = partition.map(Selection::Partition).or(count.map(Selection::Count));
+    MergeTableRequest { table, index: index.unwrap_or_default(), selection }
 }
 
 /// Prints the progress of splits or merges until the call ends.

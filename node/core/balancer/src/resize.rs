@@ -6,7 +6,7 @@ use crate::{
     round::{BAND, Band, Group, Measure, Round},
     streams,
 };
-use stator_catalog::{Billing, Throughput, partitions_needed, placement::requested_throughput, resize::Resizes};
+use stator_catalog::resize::Resizes;
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{cmp::Reverse, time::Duration};
 
@@ -117,13 +117,12 @@ pub(crate) fn split(round: &mut Round<'_>) {
     }
 }
 
-/// Merges adjacent partitions that have stayed small and cold, after bringing them onto the same nodes. The partitions
-/// of global indexes never merge.
+/// Merges adjacent partitions that have stayed small and cold, after bringing them onto the same nodes.
 pub(crate) fn merge(round: &mut Round<'_>) {
     let (catalog, limits) = (round.catalog, LoadLimits::of(round));
-    for table in catalog.tables() {
-        let spare = spare_partitions(round, table.id, &table.billing, table.warm_throughput);
-        let ids: Vec<PartitionId> = catalog.routing().partitions(table.id).map(|partition| partition.id).collect();
+    for (table, minimum) in Resizes(catalog).minimums() {
+        let spare = spare_partitions(round, table, minimum);
+        let ids: Vec<PartitionId> = catalog.routing().partitions(table).map(|partition| partition.id).collect();
         let mut started = 0;
         for pair in ids.windows(2) {
             if started >= spare {
@@ -145,9 +144,9 @@ pub(crate) fn merge(round: &mut Round<'_>) {
     }
 }
 
-/// Returns how many more merges the table can take, given its capacity and the merges under way.
-fn spare_partitions(round: &Round<'_>, table: TableId, billing: &Billing, warm: Throughput) -> u64 {
-    let needed = partitions_needed(requested_throughput(billing, warm)).max(round.settings.partitions_min);
+/// Returns how many more merges a table or index can take, given its minimum and the merges under way.
+fn spare_partitions(round: &Round<'_>, table: TableId, minimum: u64) -> u64 {
+    let needed = minimum.max(round.settings.partitions_min);
     let plans = Resizes(round.catalog).plans();
     let merging =
         plans.filter(|plan| plan.is_merge() && plan.successors.iter().any(|next| next.table == table)).count();

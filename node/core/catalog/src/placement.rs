@@ -5,8 +5,8 @@
 mod tests;
 
 use crate::{
-    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, Role, TABLE_PARTITIONS_MAX,
-    Throughput, TokenRange,
+    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, Role, SystemTable,
+    TABLE_PARTITIONS_MAX, Throughput, TokenRange,
 };
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{
@@ -45,6 +45,14 @@ pub(crate) fn partitions_of_new_table(peak: Throughput, nodes_count: usize, sett
         None => partitions_needed(peak),
     };
     needed.clamp(1, TABLE_PARTITIONS_MAX)
+}
+
+/// Returns the number of partitions for a new system table: as many as DynamoDB gives an on-demand table. Nearly every
+/// transaction writes a request token, so that table has one for each node, rounded up to keep them equal in size.
+pub(crate) fn partitions_of_system_table(catalog: &Catalog, table: SystemTable) -> u64 {
+    let nodes_count = AcceleratorView(catalog).storage_nodes().count();
+    let for_nodes = if table == SystemTable::RequestTokens { nodes_count.next_power_of_two() as u64 } else { 1 };
+    partitions_of_new_table(ON_DEMAND_WARM, nodes_count, None).max(for_nodes)
 }
 
 /// Returns the number of replicas that a partition should have in a cluster of `nodes_count` nodes.

@@ -11,8 +11,8 @@ pub use change::ResizeChange;
 pub(crate) use change::{forget_lost, recover_successor, remove_table};
 
 use crate::{
-    Catalog, GlobalIndex, NodeState, PartitionDescription, SystemTable, TableDescription, TableStatus, TimeToLive,
-    decommission, loading::is_loading,
+    Billing, Catalog, GlobalIndex, NodeState, PartitionDescription, SystemTable, TableDescription, TableStatus,
+    TimeToLive, decommission, loading::is_loading, placement,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{PartitionId, TableId};
@@ -114,6 +114,23 @@ impl<'a> Resizes<'a> {
         self.0.last_ids.partition
     }
 
+    /// Returns the least number of partitions of each table and global index, which its capacity determines, and of the
+    /// table of request tokens, which grows with the cluster.
+    pub fn minimums(self) -> impl Iterator<Item = (TableId, u64)> + 'a {
+        let needed =
+            |billing: &Billing, warm| placement::partitions_needed(placement::requested_throughput(billing, warm));
+        let tokens = self.0.system_table(SystemTable::RequestTokens).map(|table| table.id);
+        self.0.tables().flat_map(move |table| {
+            let indexes = table.global_indexes.iter();
+            let indexes = indexes.map(move |index| (index.id, needed(&index.billing, index.warm_throughput)));
+            let own = match Some(table.id) == tokens {
+                true => placement::partitions_of_system_table(self.0, SystemTable::RequestTokens),
+                false => needed(&table.billing, table.warm_throughput),
+            };
+            indexes.chain([(table.id, own)])
+        })
+    }
+
     /// Returns the reason why the catalog would refuse to split this partition now.
     pub fn check_split(self, id: PartitionId) -> Result<(), String> {
         let (partition, _) = self.check_source(id)?;
@@ -134,9 +151,7 @@ impl<'a> Resizes<'a> {
             || table.time_to_live.as_ref().is_some_and(TimeToLive::is_changing);
         let reason = if left.table != right.table || left.tokens.last.0.checked_add(1) != Some(right.tokens.first.0) {
             "only neighbouring partitions of one table can merge"
-        } else if left.table != table.id {
-            "partitions of a global index do not merge"
-        } else if !table.streams.is_empty() {
+        } else if left.table == table.id && !table.streams.is_empty() {
             "its table has a stream, whose shards can have only one parent; a disabled stream expires after a day"
         } else if is_changing {
             "an index or the time to live of its table is changing; retry when that has finished"
@@ -157,7 +172,7 @@ impl<'a> Resizes<'a> {
         };
         let reason = if self.is_retired(id) {
             "it was already split or merged"
-        } else if SystemTable::is_name(&table.name) && table.name != SystemTable::MESSAGES.name() {
+        } else if SystemTable::is_name(&table.name) && SystemTable::RESIZABLE.iter().all(|it| it.name() != table.name) {
             "partitions of this system table do not split or merge"
         } else if table.status != TableStatus::Active || is_index_deleted || is_loading(catalog, table.id) {
             "its table or index is being created, updated or deleted; retry when it is ACTIVE"

@@ -42,6 +42,8 @@ impl SystemTable {
     pub const API_CONNECTIONS: SystemTable = SystemTable::declare("stator:api-connections", true, false);
     /// The table that lists the executions of each state machine. Their state is in [`SystemTable::MESSAGES`].
     pub const EXECUTIONS: SystemTable = SystemTable::declare("stator:executions", true, true);
+    /// The system tables whose partitions split and merge.
+    pub const RESIZABLE: [SystemTable; 2] = [SystemTable::MESSAGES, SystemTable::RequestTokens];
     /// Prefix of every system table name. It cannot clash with client tables, whose names cannot contain a colon.
     const PREFIX: &str = "stator:";
 

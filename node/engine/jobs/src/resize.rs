@@ -10,16 +10,13 @@ use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,
 };
-use stator_catalog::{
-    Billing, Catalog, Change, PartitionDescription, ResizeChange, ResizePlan, Resizes, TableDescription,
-    hold::held_until, partitions_needed, placement::requested_throughput,
-};
+use stator_catalog::{Catalog, Change, PartitionDescription, ResizeChange, ResizePlan, Resizes, hold::held_until};
 use stator_cluster::{
     Node,
     resize::{self, Ended},
 };
 use stator_environment::{InFlight, Register};
-use stator_item::{PartitionId, TableId, Token};
+use stator_item::{PartitionId, Token};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Minimum time between two checks of whether a retired partition can be deleted.
@@ -124,7 +121,7 @@ impl Resizer {
         }
     }
 
-    /// Splits the widest partition of a table or index that has fewer partitions than its capacity needs. Plans one
+    /// Splits the widest partition of a table or index that has fewer than its [minimum](Resizes::minimums). Plans one
     /// split at a time, because each flushes the rows of its nodes.
     fn split_for_capacity(&self, catalog: &Catalog) {
         let (resizes, alive) = (Resizes(catalog), self.node.alive());
@@ -136,7 +133,7 @@ impl Resizer {
             partition.members.iter().all(|member| alive.contains(&member.node))
                 && resizes.check_split(partition.id).is_ok()
         };
-        let widest = catalog.tables().flat_map(|table| partitions_for_capacity(table)).find_map(|(id, needed)| {
+        let widest = resizes.minimums().find_map(|(id, needed)| {
             let partitions = || catalog.routing().partitions(id);
             let is_short = partitions().nth(needed.saturating_sub(1) as usize).is_none();
             let width = |partition: &&Arc<PartitionDescription>| partition.tokens.last.0 - partition.tokens.first.0;
@@ -152,12 +149,4 @@ impl Resizer {
             }
         });
     }
-}
-
-/// Returns the number of partitions that the capacity of a table and of each of its global indexes needs.
-fn partitions_for_capacity(table: &TableDescription) -> impl Iterator<Item = (TableId, u64)> {
-    let needed = |billing: &Billing, warm| partitions_needed(requested_throughput(billing, warm));
-    let indexes =
-        table.global_indexes.iter().map(move |index| (index.id, needed(&index.billing, index.warm_throughput)));
-    indexes.chain([(table.id, needed(&table.billing, table.warm_throughput))])
 }

@@ -209,6 +209,8 @@ scenarios! {
     /// Many transactions wait for a partition that has no majority, while an unrelated transaction loses its
     /// coordinator.
     HOME_PARTITION_DOWN = "home-partition-down", impairments::home_partition_down;
+    /// Request tokens expire and are used again, and the cluster grows before the retries.
+    REQUEST_TOKENS_SPLIT = "request-tokens-split", partition_counts::request_tokens_split;
     /// The object store fails for half a minute during each upload of a backup: the base snapshot, the change segments,
     /// and each manifest.
     FAILING_STORE = "failing-store", archive::failing_store;
@@ -461,6 +463,12 @@ scenarios! {
     INDEX_MERGES_DURING_DELIVERY = "index-merges-during-delivery", resized_indexes::index_merges_during_delivery;
     /// One of two index partitions has no majority, while the other splits and must stay up to date.
     INDEX_PARTITION_DOWN = "index-partition-down", resized_indexes::index_partition_down;
+    /// The balancer merges the idle partitions of a global index and of a vector index.
+    COLD_INDEXES = "cold-indexes", partition_counts::cold_indexes;
+    /// The Raft entries of an indexed write are counted with 1 and with 32 partitions.
+    INDEXED_WRITE_COST = "indexed-write-cost", partition_counts::indexed_write_cost;
+    /// A table and its index are scanned, with far more partitions than items.
+    SPARSE_SCAN = "sparse-scan", partition_counts::sparse_scan;
     /// A global index is deleted while a retired partition still has changes for it.
     INDEX_DELETED_AFTER_SPLIT = "index-deleted-after-split", resized_indexes::index_deleted_after_split;
     /// The first attempt of a delivery to a global index arrives after a later delivery.

@@ -136,3 +136,16 @@ fn moving_or_recovering_a_retired_partition_does_not_route_to_it_again() {
     done(&mut catalog, Change::Recover(Box::new(recover)));
     assert_eq!((routed(&catalog, table), catalog.partition(source)), (successors, None));
 }
+
+#[test]
+fn table_of_request_tokens_splits_and_needs_a_partition_for_each_node() {
+    for (nodes, expected) in [(1, 1), (3, 4), (6, 8), (20, 32)] {
+        let mut catalog = cluster(nodes);
+        let create = Change::CreateSystemTable { table: SystemTable::RequestTokens, avoid: Vec::new() };
+        let Outcome::Table(table) = done(&mut catalog, create) else { panic!("expected a table") };
+        testing::ready(&mut catalog, table.id);
+        let ids = routed(&catalog, table.id);
+        assert_eq!(Vec::from_iter(Resizes(&catalog).minimums()), [(table.id, expected)]);
+        assert_eq!((ids.len() as u64, Resizes(&catalog).check_split(ids[0])), (expected, Ok(())));
+    }
+}

@@ -58,9 +58,7 @@ impl Catalog {
             return Err(CatalogRefusal::Invalid("The name of a system table must start with `stator:`".to_owned()));
         }
         let expires = table.expires();
-        // Most system tables never split, so they start with the partitions that DynamoDB gives an on-demand table.
-        let count =
-            placement::partitions_of_new_table(ON_DEMAND_WARM, AcceleratorView(self).storage_nodes().count(), None);
+        let count = placement::partitions_of_system_table(self, table);
         let mut table = self.add_table(table.spec(), Some(count), avoid, at)?;
         if expires {
             // No partition has the table's description yet, so time to live can be enabled without incrementing the
