@@ -184,10 +184,17 @@ pub fn batch(input: &[u8]) {
     assert!(decoded_again == input, "re-encoding the log events did not reproduce the input");
 }
 
-/// Fuzzes archive formats: manifests, segment names and the records of data files. Accepted manifests and records must
-/// survive a round trip.
+/// Fuzzes archive formats: manifests, segment names, compression and the records of data files. Accepted manifests and
+/// records must survive a round trip.
 pub fn archive(bytes: &[u8]) {
-    use stator_archive::{Manifest, Segment, decode_changes, decode_rows, encode_changes, encode_rows};
+    use stator_archive::{
+        File, Manifest, SealedFile, Segment, decode_changes, decode_rows, encode_changes, encode_rows, expand,
+    };
+    if let Ok(records) = expand(bytes) {
+        assert_eq!(bytes[..4], (records.len() as u32).to_be_bytes());
+    }
+    let sealed = SealedFile::compressed(|out| out.extend_from_slice(bytes), "", None);
+    assert_eq!(File::from(&sealed.file).open(&sealed.bytes, "", None).as_deref(), Ok(bytes));
     if let Ok(manifest) = Manifest::decode(bytes) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }

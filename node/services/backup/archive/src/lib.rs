@@ -23,7 +23,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-pub use file::{File, SealedFile};
+pub use file::{File, SealedFile, expand};
 pub use fold::{Fold, FoldMode};
 pub use keys::{DataKey, Keyring, NONCE_BYTES};
 pub use layout::{Folder, Segment};

@@ -106,7 +106,7 @@ proptest! {
         let keyring = Keyring::new(&[Zeroizing::new([7; 32])]);
         let key = keyring.data_key(keyring.new_key(|bytes| bytes.fill(3)).as_ref()).unwrap().filter(|_| is_encrypted);
         let sealed =
-            SealedFile::new(|out| encode_changes(&log, out), "label", key.as_ref().map(|key| (key, [1; NONCE_BYTES])));
+            SealedFile::compressed(|out| encode_changes(&log, out), "label", key.as_ref().map(|key| (key, [1; NONCE_BYTES])));
         let file = File::from(&sealed.file);
         prop_assert_eq!(file.open(&sealed.bytes, "label", key.as_ref()).and_then(decode_changes), Ok(log));
         prop_assert_eq!(file.open(&sealed.bytes, "another", key.as_ref()).is_err(), is_encrypted);
@@ -159,5 +159,31 @@ fn manifest_with_newer_version_or_corruption_is_rejected() {
     assert_eq!(Manifest::decode(later.as_bytes()), Err(FileError::UnknownVersion(3)));
     for damaged in [later.replace("ever", "evar"), later[..30].to_owned(), String::new(), stored(r#"{"version":1}"#)] {
         assert!(matches!(Manifest::decode(damaged.as_bytes()), Err(FileError::Damaged(_))), "{damaged}");
+    }
+}
+
+#[test]
+fn update_with_similar_images_is_stored_in_little_more_than_the_size_of_one() {
+    let noise = |seed: u32| Vec::from_iter((0..32).flat_map(|part| file::sha256(&(32 * seed + part).to_be_bytes())));
+    let update = |number: u32| {
+        let (old, new) = (noise(number), [&noise(number)[..], b"more"].concat());
+        ItemChange { key: key(number as u8), at_ms: 1, old: Some(old.into()), new: Some(new.into()) }
+    };
+    let updates: Vec<ItemChange> = (0..100).map(update).collect();
+    let sealed = SealedFile::compressed(|out| encode_changes(&updates, out), "label", None);
+    assert!(sealed.file.bytes < 100 * 1_200, "{} bytes", sealed.file.bytes);
+    let incompressible = SealedFile::compressed(|out| out.extend(noise(0)), "label", None);
+    assert_eq!(incompressible.bytes, [&b"STAR\x01"[..], &noise(0)].concat());
+}
+
+#[test]
+fn compressed_file_of_version_2_is_read_only_if_it_expands_to_its_stated_length() {
+    let open = |length: u32, trailer: &[u8]| {
+        let stored = Bytes::from([&b"STAR\x02"[..], &length.to_be_bytes(), b"\x4b\x4c\x84\x01\x00", trailer].concat());
+        File { sha256: hex::encode(file::sha256(&stored)), bytes: stored.len() as u64 }.open(&stored, "", None)
+    };
+    assert_eq!(open(10, b""), Ok("aaaaaaaaaa".into()));
+    for (length, trailer) in [(0, &b""[..]), (9, b""), (11, b""), (u32::MAX, b""), (10, b"x")] {
+        assert!(matches!(open(length, trailer), Err(FileError::Damaged(_))), "{length}");
     }
 }

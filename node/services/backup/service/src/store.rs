@@ -142,7 +142,7 @@ impl Store {
         let mut nonce = [0; NONCE_BYTES];
         self.environment.random.fill(&mut nonce);
         let seal = move || {
-            let sealed = SealedFile::new(records, &label, key.as_deref().map(|key| (key, nonce)));
+            let sealed = SealedFile::compressed(records, &label, key.as_deref().map(|key| (key, nonce)));
             (label + &File::from(&sealed.file).sha256, sealed)
         };
         let (name, SealedFile { bytes, file }) = self.blocking(seal).await?;

@@ -85,8 +85,8 @@ impl ChainFiles {
             LogProgress { up_to: segments.first().ok_or("the partition has no segments")?.after, ..Default::default() };
         for segment in &segments {
             let changes = self.store.changes((&self.folder, partition.0), segment, &self.key).await;
-            let times_ms =
-                Vec::from_iter(changes.map_err(|error| error.to_string())?.iter().map(|change| change.at_ms));
+            let changes = changes.map_err(|error| error.to_string())?;
+            let times_ms = Vec::from_iter(changes.iter().map(|change| change.at_ms));
             let follows = segment.after == sum.up_to && times_ms.iter().all(|at_ms| *at_ms > sum.resolved_ms);
             // A change takes more than 30 bytes and a file is full at 128 bytes, so a segment holds only a few changes.
             ensure(follows && times_ms.len() <= 8, || {
@@ -97,7 +97,7 @@ impl ChainFiles {
                 resolved_ms: segment.resolved_ms,
                 latest_ms: times_ms.into_iter().fold(sum.latest_ms, u64::max),
                 segments: sum.segments + 1,
-                bytes: sum.bytes + segment.file.bytes,
+                bytes: sum.bytes + changes.iter().map(|change| change.bytes() as u64).sum::<u64>(),
             };
         }
         ensure(sum == cursor, || format!("the segments add up to {sum:?}, but the cursor is {cursor:?}"))

@@ -257,7 +257,7 @@ impl<'a> Session<'a> {
             let stored =
                 Segment { after: from.up_to, up_to: to.up_to, resolved_ms: to.resolved_ms, file: File::from(&file) };
             self.archive.check_upload(&self.chain, partition, from, &stored).await?;
-            (to.segments, to.bytes) = (from.segments + 1, from.bytes + file.bytes);
+            (to.segments, to.bytes) = (from.segments + 1, from.bytes + bytes);
             self.leader.ask(MoveChain::Log { chain: self.chain.id, from, to }).await?;
             if is_last {
                 return self.check_growth(&to, progress).await;
