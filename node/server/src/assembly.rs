@@ -270,10 +270,11 @@ fn start_services(
     let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
     let storage = (data.as_path(), &node_settings.encryption);
     let functions = functions::open(function_settings, storage, endpoints, node, buckets, &mut opened.registry)?;
-    let archive = node_settings.stores.open(node, node_settings.time_scale(), &mut opened.registry);
     let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
     stator_cluster::balance::set_probe(node, crate::resources::probe((!is_disk_shared).then(|| data.clone())));
     let settings = node_settings.all_settings();
+    let (disk, split_bytes) = ((data.as_path(), opened.rows.clone() as _), settings.jobs.balancer.split_bytes);
+    let archive = node_settings.stores.open(node, disk, split_bytes, node_settings.time_scale(), &mut opened.registry);
     let (jsonata, for_jobs) = (Arc::new(Evaluators::new(&mut opened.registry)), functions.for_jobs());
     let workflows =
         stator_assembly::start(node, network.clone(), &settings, for_jobs, jsonata, &archive, &mut opened.registry);

@@ -1,5 +1,7 @@
 //! The node's configured object stores: the backup archive, and the buckets that clients may use.
 
+mod temporary;
+
 use crate::{
     error::ServerError,
     settings::{
@@ -15,7 +17,7 @@ use stator_catalog::AcceleratorView;
 use stator_catalog::TimeScale;
 use stator_cluster::Node;
 use stator_cluster_backup_service::ClusterBackup;
-use stator_environment::{Bucket, Buckets, ObjectError, Objects};
+use stator_environment::{Bucket, Buckets, ObjectError, Objects, Rows};
 use stator_objects::{FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
 use std::{
     fs::{self, File},
@@ -95,9 +97,18 @@ impl ObjectStores {
         }
     }
 
-    /// Opens the node's handle to the backup archive and to the buckets for exports and imports.
-    pub fn open(&self, node: &Arc<Node>, scale: TimeScale, registry: &mut Registry) -> Arc<Archive> {
-        let mut settings = stator_backup_service::Settings { interval: self.archive_interval, ..Default::default() };
+    /// Opens the node's handle to the backup archive and to the buckets for exports and imports. `data` is the data
+    /// directory, which has `rows`, and `split_bytes` is the size at which partitions split.
+    pub fn open(
+        &self,
+        node: &Arc<Node>,
+        (data, rows): (&Path, Arc<dyn Rows>),
+        split_bytes: u64,
+        scale: TimeScale,
+        registry: &mut Registry,
+    ) -> Arc<Archive> {
+        let (interval, import_partition_bytes) = (self.archive_interval, split_bytes / 2);
+        let mut settings = stator_backup_service::Settings { interval, import_partition_bytes, ..Default::default() };
         crate::time_scale::shorten_archive(&mut settings, scale);
         let access = self.access.clone();
         let other = move |location: &str| {
@@ -110,6 +121,7 @@ impl ObjectStores {
             keys: Keyring::new(&self.archive_keys),
             open_other: Arc::new(other),
             buckets: self.buckets(node),
+            temporary: temporary::temporary_files(data.to_owned(), Arc::downgrade(&rows)),
             settings,
         };
         Archive::new(node, deps, registry)

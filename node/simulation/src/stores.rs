@@ -112,13 +112,15 @@ pub struct ArchiveSetup {
 
 impl ArchiveSetup {
     /// Returns a random backup configuration. Tiny files make jobs take many steps, and a tiny memory limit makes a
-    /// restore read the files of changes many times. Backup chains are replaced, broken and deleted within seconds.
+    /// restore sort its changes in many runs. Backup chains are replaced, broken and deleted within seconds.
     pub fn random(rng: &mut Rng) -> ArchiveSetup {
         let mut settings = Settings {
             interval: rng.between(Duration::from_millis(200), Duration::from_secs(4)),
             deletion_delay: rng.between(Duration::from_millis(100), Duration::from_secs(4)),
             chain_age_min: Duration::ZERO,
             builder_timeout: Duration::from_secs(3),
+            // Random faults may hit the builders of one partition any number of times.
+            replacements_max: u32::MAX,
             ..Settings::default()
         };
         if rng.chance(800) {
@@ -130,8 +132,6 @@ impl ArchiveSetup {
         if rng.chance(700) {
             settings.chain_bytes_min = 2_000 + rng.below(20_000);
         }
-        // Limit the number of change files (segments) per backup chain, because a restore with little memory reads all
-        // of them several times.
         settings.chain_segments_max = 10 + rng.below(40);
         if rng.chance(300) {
             settings.unstored_bytes_max = 3_000 + rng.below(10_000);
@@ -210,6 +210,7 @@ impl Stores {
                 Err(ObjectError::NoSuchBucket(format!("there is no archive at {location}")))
             }),
             buckets: Arc::new(BucketsHandle { stores: self.clone(), node: id }),
+            temporary: stator_archive::memory_files(),
             settings,
         };
         Archive::new(node, deps, &mut Registry::default())

@@ -1,14 +1,13 @@
 //! Tables that stay CREATING until a restore or an import has written their items.
 
 mod builds;
+mod layout;
 
 pub(crate) use builds::end_all_builds;
-pub use builds::{Build, BuildChange, Builds, builds, can_replicate, is_building, start_builds, unfinished_partitions};
+pub use builds::{Build, BuildChange, Builds, builds, can_replicate, is_building, unfinished_partitions};
+pub use layout::{Layout, SharedFiles};
 
-use crate::{
-    AcceleratorView, BillingSpec, Catalog, CatalogRefusal, Outcome, Stamp, TableDescription, TableSpec,
-    placement::partitions_of_new_table, step,
-};
+use crate::{Catalog, CatalogRefusal, Outcome, Stamp, TableDescription, TableSpec, step};
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
 use std::sync::Arc;
@@ -19,31 +18,19 @@ use std::sync::Arc;
 pub struct NewTable {
     /// The table's specification.
     pub spec: TableSpec,
-    /// The initial number of partitions. `None` uses the default.
+    /// The configured number of partitions of a new table or index. `None` uses the default.
     pub partitions: Option<u64>,
+    /// The partitions that the items need, and which of them one node should build.
+    pub layout: Layout,
     /// The configured limit on the number of tables. `None` uses the default.
     pub tables_max: Option<u64>,
     /// Unresponsive nodes to avoid when placing replicas.
     pub avoid: Vec<NodeId>,
 }
 
-impl NewTable {
-    /// Returns the initial partition count to propose to the catalog. `setting` is the count configured on this node. A
-    /// restore requests as many partitions as its source table had, but only as a minimum. So a table that was backed
-    /// up on a single-node cluster gets more partitions when it is restored into a larger cluster.
-    pub fn partitions_in(&self, catalog: &Catalog, setting: Option<u64>) -> Option<u64> {
-        let warm = match self.spec.billing {
-            BillingSpec::OnDemand { .. } => self.spec.warm_throughput,
-            BillingSpec::Provisioned { throughput } => throughput,
-        };
-        let usual = partitions_of_new_table(warm, AcceleratorView(catalog).storage_nodes().count(), setting);
-        self.partitions.filter(|least| *least > usual).or(setting)
-    }
-}
-
 impl From<TableSpec> for NewTable {
     fn from(spec: TableSpec) -> NewTable {
-        NewTable { spec, partitions: None, tables_max: None, avoid: Vec::new() }
+        NewTable { spec, partitions: None, layout: Layout::default(), tables_max: None, avoid: Vec::new() }
     }
 }
 
@@ -52,13 +39,29 @@ pub fn is_loading(catalog: &Catalog, table: TableId) -> bool {
     catalog.per_table.loading.contains(&table)
 }
 
-/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called. All three functions may be called
-/// only while a catalog change is being applied.
+/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called. Its partitions get builds if
+/// enough nodes respond. These functions may be called only while a catalog change is being applied.
 pub fn start(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<TableDescription>, CatalogRefusal> {
-    let NewTable { spec, partitions, tables_max, avoid } = new;
+    let NewTable { spec, partitions, layout, tables_max, avoid } = new;
     let table = catalog.create_table(spec, partitions, tables_max, &avoid, at)?;
     catalog.per_table.loading.insert(table.id);
+    for index in &table.global_indexes {
+        layout::grow(catalog, index.id, layout.index_partitions_min.get(&index.name).copied().unwrap_or(0), &avoid);
+    }
+    layout::grow(catalog, table.id, layout.partitions_min, &avoid);
+    builds::start_builds(catalog, table.id, &layout.shared_files, &avoid);
     Ok(table)
+}
+
+/// Replaces the partitions of a table that is being loaded by `count` empty ones, unless it has that many.
+pub fn divide(catalog: &mut Catalog, table: TableId, count: u64, avoid: &[NodeId]) -> Outcome {
+    if !is_loading(catalog, table) || !layout::grow(catalog, table, count, avoid) {
+        return Outcome::Unchanged;
+    }
+    if catalog.per_table.builds.remove(&table).is_some() {
+        builds::start_builds(catalog, table, &[], avoid);
+    }
+    Outcome::Done
 }
 
 /// Marks the table as fully loaded, so that it can become ACTIVE like any new table.

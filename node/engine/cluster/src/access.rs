@@ -129,7 +129,7 @@ impl Node {
             }
             mut other => {
                 if let Some(new) = other.new_table() {
-                    new.partitions = new.partitions_in(&self.catalog(), partitions_of_new);
+                    new.partitions = new.partitions.or(partitions_of_new);
                     new.tables_max = self.host.settings.tables_max;
                     new.avoid = if self.host.settings.loads_through_log {
                         // The catalog starts no builds if it must avoid every node.

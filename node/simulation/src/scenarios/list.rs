@@ -491,6 +491,10 @@ scenarios! {
     RESTORE_LOSES_BUILD = "restore-loses-build", archive::builds::restore_loses_build;
     /// The disk of the node that builds a restored partition is nearly full, so another node must build it.
     FULL_BUILDER = "full-builder", archive::builds::full_builder;
+    /// The disk of every node that gets to build a restored partition fills up.
+    BUILDERS_KEEP_FILLING = "builders-keep-filling", archive::builds::builders_keep_filling;
+    /// An import needs several partitions. In a second one, the disk of every builder fills up.
+    LARGE_IMPORT = "large-import", archive::files::imports::large_import;
     /// A read of the archive fails after a part of a restored partition was ingested.
     INTERRUPTED_BUILD = "interrupted-build", archive::builds::interrupted_build;
     /// The node that builds a restored partition is paused until clients have written to the table.

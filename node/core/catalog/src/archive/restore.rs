@@ -127,9 +127,7 @@ impl RestoreChange {
         match self {
             RestoreChange::Start { table, restore } => {
                 check(catalog, &restore.source, restore.at_ms, &table.spec.name)?;
-                let avoid = table.avoid.clone();
                 let table = loading::start(catalog, *table, at)?;
-                loading::start_builds(catalog, table.id, &avoid);
                 let restores = &mut Arc::make_mut(&mut catalog.archive).restores;
                 restores.retain(|_, former| former.table_name != table.name);
                 restores.insert(table.id, restore.into());

@@ -2,6 +2,7 @@
 //! one voter, which ingests its rows without the Raft log. It gets its other replicas only afterwards, so their
 //! snapshots are complete.
 
+use super::layout::{SharedFiles, builders};
 use crate::{
     AcceleratorView, Catalog, Member, Outcome, PartitionDescription, Role,
     archive::{RestoreProgress, finish_restore},
@@ -22,6 +23,8 @@ pub struct Build {
     pub items: u64,
     /// The stored size of those items, in bytes.
     pub bytes: u64,
+    /// How often the partition's tokens have had to be built again. The catalog counts this, and ignores it in reports.
+    pub replacements: u32,
 }
 
 /// The builds of all partitions of one table.
@@ -82,16 +85,21 @@ fn storage_nodes(catalog: &Catalog, avoid: &[NodeId]) -> Vec<NodeId> {
 }
 
 /// Gives each partition of a table that was just created a single voter and a build, if the cluster can complete them.
-pub fn start_builds(catalog: &mut Catalog, table: TableId, avoid: &[NodeId]) {
+pub(super) fn start_builds(catalog: &mut Catalog, table: TableId, shared: &[SharedFiles], avoid: &[NodeId]) {
     if can_replicate(catalog, avoid) {
         let partitions: Vec<_> = catalog.routing().partitions(table).cloned().collect();
-        let builds = partitions.iter().map(|former| (start_build(catalog, former, avoid), Build::default())).collect();
+        let (builders, first) = (builders(&partitions, shared, storage_nodes(catalog, avoid).len()), table.0);
+        let start = |(former, builder): (&Arc<PartitionDescription>, usize)| {
+            (start_build(catalog, former, first + builder as u64, avoid), Build::default())
+        };
+        let builds = partitions.iter().zip(builders).map(start).collect();
         catalog.per_table.builds.insert(table, Arc::new(builds));
     }
 }
 
-/// Replaces `former` by a partition with one voter, and returns its id.
-fn start_build(catalog: &mut Catalog, former: &PartitionDescription, avoid: &[NodeId]) -> PartitionId {
+/// Replaces `former` by a partition with one voter, and returns its id. Consecutive values of `turn` choose different
+/// nodes.
+fn start_build(catalog: &mut Catalog, former: &PartitionDescription, turn: u64, avoid: &[NodeId]) -> PartitionId {
     let nodes = storage_nodes(catalog, avoid);
     if nodes.len() < REPLICAS_MAX {
         return replace(catalog, former, avoid);
@@ -101,7 +109,7 @@ fn start_build(catalog: &mut Catalog, former: &PartitionDescription, avoid: &[No
     catalog.last_ids.replica.0 += 1;
     let id = catalog.last_ids.partition;
     // Take the nodes in turn, because choosing the emptiest would give all builds to a node that has just joined.
-    let node = nodes[(id.0 % nodes.len() as u64) as usize];
+    let node = nodes[(turn % nodes.len() as u64) as usize];
     let members = vec![Member { replica: catalog.last_ids.replica, node, role: Role::Voter }];
     let partition = Arc::new(PartitionDescription { id, epoch: 1, members, ..*former });
     catalog.derived.routing.put(&partition);
@@ -151,10 +159,11 @@ impl BuildChange {
         let mut progress = catalog.archive.restore(table).map(|restore| restore.progress.clone()).unwrap_or_default();
         match self {
             BuildChange::Report { partition, build, bytes_expected } => {
-                let Some(saved) = builds.get_mut(&partition).filter(|saved| !saved.is_complete && **saved < build)
-                else {
+                let Some(saved) = builds.get_mut(&partition) else { return Outcome::Unchanged };
+                let build = Build { replacements: saved.replacements, ..build };
+                if saved.is_complete || *saved >= build {
                     return Outcome::Unchanged;
-                };
+                }
                 (*saved, progress.bytes_expected) = (build, bytes_expected);
             }
             BuildChange::Replace { partition, avoid } => {
@@ -164,8 +173,9 @@ impl BuildChange {
                     end_builds(catalog, table, &avoid);
                     return Outcome::Done;
                 }
-                builds.remove(&partition);
-                builds.insert(start_build(catalog, &former, &avoid), Build::default());
+                let replacements = builds.remove(&partition).map_or(0, |build| build.replacements.saturating_add(1));
+                let turn = catalog.last_ids.partition.0;
+                builds.insert(start_build(catalog, &former, turn, &avoid), Build { replacements, ..Build::default() });
             }
             BuildChange::Finish if unfinished_partitions(catalog, table).next().is_some() => return Outcome::Unchanged,
             BuildChange::Finish => return finish_restore(catalog, table),

@@ -123,7 +123,7 @@ impl Catalog {
 
     /// Creates the partitions of a new table or index. If `count_override` is given, it overrides the computed number
     /// of partitions.
-    pub(super) fn place_partitions(
+    pub(crate) fn place_partitions(
         &mut self,
         table: TableId,
         warm: Throughput,
@@ -138,7 +138,7 @@ impl Catalog {
     }
 
     /// Removes the partitions of a deleted table or index.
-    pub(super) fn remove_partitions(&mut self, table: TableId) {
+    pub(crate) fn remove_partitions(&mut self, table: TableId) {
         let closed: Vec<_> = self.derived.routing.partitions(table).cloned().collect();
         for partition in closed {
             self.derived.routing.remove(&partition);

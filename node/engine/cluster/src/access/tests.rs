@@ -25,7 +25,7 @@ fn node_adds_its_default_table_settings_and_a_list_of_dead_nodes_to_catalog_chan
                 lost: BTreeSet::new(),
             };
             let description = Box::new((*description).clone());
-            let new = NewTable { spec: spec("t"), partitions, tables_max, avoid: avoid() };
+            let new = NewTable { partitions, tables_max, avoid: avoid(), ..spec("t").into() };
             [
                 Change::CreateTable { table: Box::new(spec("t")), partitions, tables_max, avoid: avoid() },
                 Change::UpdateTable { name: "t".to_owned(), update: Box::default(), partitions, avoid: avoid() },

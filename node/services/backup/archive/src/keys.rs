@@ -23,6 +23,13 @@ impl DataKey {
         UnboundKey::new(&AES_256_GCM, key).ok().map(|key| DataKey(LessSafeKey::new(key)))
     }
 
+    /// Generates a key that is never stored. `fill` must produce random bytes.
+    pub(crate) fn random(fill: impl Fn(&mut [u8])) -> DataKey {
+        let mut key = Zeroizing::new([0; KEY_BYTES]);
+        fill(&mut key[..]);
+        DataKey::new(&key[..]).expect("the key has the length that AES-256 needs")
+    }
+
     /// Encrypts `bytes[start..]` in place, and appends the tag and the nonce. Decryption requires the same `label`.
     pub(crate) fn encrypt(&self, bytes: &mut Vec<u8>, start: usize, label: &[u8], nonce: [u8; NONCE_BYTES]) {
         let tag = self.0.seal_in_place_separate_tag(

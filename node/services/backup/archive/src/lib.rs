@@ -4,7 +4,7 @@
 //! For each partition, a backup chain has a *base snapshot* of the items, which is read slowly while writes continue,
 //! and *log segments* with all changes since before that snapshot started. An item at time T is the new image of its
 //! last change at or before T. If there is no such change, it is the old image of its first change after T. If it has
-//! no changes at all, it is its row in the base snapshot. See [`Fold`] and [`Merge`].
+//! no changes at all, it is its row in the base snapshot. See [`Sorter`].
 //!
 //! Files and manifests have their own format versions. **Support for reading a version is never dropped**:
 //! `tests/data/` keeps an archive of each version. This crate does not access object stores or decide when files are
@@ -18,19 +18,19 @@ mod keys;
 pub mod layout;
 mod lineage;
 mod manifest;
-mod merge;
 mod records;
+mod sort;
 #[cfg(test)]
 mod tests;
 
 pub use file::{File, SealedFile, expand};
-pub use fold::{Fold, FoldMode};
+pub use fold::FoldMode;
 pub use keys::{DataKey, Keyring, NONCE_BYTES};
 pub use layout::{Folder, Segment};
 pub use lineage::{Coverage, LogEnd, PartitionRange, SuccessorFiles};
-pub use manifest::{BackupLabel, Manifest, PartitionFiles, select_segments};
-pub use merge::{Merge, MergeStep};
+pub use manifest::{BackupLabel, Manifest, PartitionFiles, TableSizes, select_segments};
 pub use records::{decode_changes, decode_rows, encode_changes, encode_rows};
+pub use sort::{Sorter, TemporaryFile, TemporaryFiles, memory_files};
 pub use stator_commands::archive::{ItemChange, Row};
 
 /// An error in reading the archive's files. It is permanent, so a retry will not help.

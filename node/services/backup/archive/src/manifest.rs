@@ -9,6 +9,7 @@ use stator_catalog::{
 };
 use stator_changelog::SequenceNumber;
 use stator_mutants::{Mutant, is};
+use std::collections::BTreeMap;
 
 /// The version of a manifest without successors.
 const FIRST_VERSION: u64 = 1;
@@ -35,6 +36,24 @@ pub struct Manifest {
     /// The log segments of the partitions that splits and merges have created since, ordered by partition ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub successors: Vec<SuccessorFiles>,
+    /// The table's sizes when the manifest was written. Manifests of earlier builds have none.
+    #[serde(default, skip_serializing_if = "TableSizes::is_empty")]
+    pub sizes: TableSizes,
+}
+
+/// The approximate sizes of a table and its global indexes, from which a restore chooses their partitions.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct TableSizes {
+    /// The size of the items in bytes, by DynamoDB's size rules.
+    pub items: u64,
+    /// The size of each global index in bytes, by name.
+    pub indexes: BTreeMap<String, u64>,
+}
+
+impl TableSizes {
+    fn is_empty(&self) -> bool {
+        *self == TableSizes::default()
+    }
 }
 
 /// The identity and point in time of a backup, as recorded in its manifest.

@@ -45,11 +45,30 @@ fn table_at(first: &Table, log: &[ItemChange], at_ms: u64) -> Table {
     table
 }
 
-fn folded(log: &[ItemChange], after: Bytes, bytes_max: usize, mode: FoldMode) -> Fold {
-    let mut fold = Fold::new(after, bytes_max);
-    // Repeat a range of the change log, as happens when two successive leaders upload overlapping log segments.
-    log[..log.len() / 2].iter().chain(&log[log.len() / 4..]).for_each(|change| fold.add(change, mode));
-    fold
+/// Sorts the log in two halves, of which the later is added first.
+fn folded(log: &[ItemChange], bytes_max: usize, mode: FoldMode) -> Vec<ItemChange> {
+    let mut sorter = Sorter::new(memory_files(), bytes_max, |key| key.fill(1));
+    let (older, newer) = log.split_at(log.len() / 2);
+    for (rank, log) in [(1, newer), (0, older)] {
+        // Repeat a range of the change log, as happens when two successive leaders upload overlapping log segments.
+        log[..log.len() / 2].iter().chain(&log[log.len() / 4..]).for_each(|change| sorter.add(change, mode).unwrap());
+        sorter.end_log(rank).unwrap();
+    }
+    let changes = sorter.take(|_| true, usize::MAX).unwrap();
+    assert!(changes.is_sorted_by(|change, next| change.key < next.key));
+    changes
+}
+
+#[test]
+fn sort_with_more_runs_than_one_merge_reads_keeps_the_last_change_of_each_item() {
+    let writes: Vec<_> = (0..3_000u32).map(|number| ((number * number % 251) as u8, Some(number as u8), 0)).collect();
+    let (log, tables) = history(&writes);
+    let mut table = tables[0].clone();
+    for change in folded(&log, 0, FoldMode::At(2_000)) {
+        table.remove(&change.key);
+        table.extend(change.new.or(change.old).map(|item| (change.key, item)));
+    }
+    assert_eq!(table, table_at(&tables[0], &log, 2_000));
 }
 
 proptest! {
@@ -58,26 +77,18 @@ proptest! {
         writes in writes(),
         read_at in vec(any::<prop::sample::Index>(), 12),
         at_ms in 0..55u64,
-        after in prop::option::of(0..12u8),
-        (file_rows, fold_bytes, batch_bytes) in (1..5usize, 0..1_500usize, 1..9usize),
+        fold_bytes in 0..3_000usize,
     ) {
         let (log, tables) = history(&writes);
         let row = |(number, at): (u8, &prop::sample::Index)| {
-            Some(Row { key: key(number), item: at.get(&tables).get(&key(number))?.clone() })
+            Some((key(number), at.get(&tables).get(&key(number))?.clone()))
         };
-        let base_rows: Vec<Row> = (0..).zip(&read_at).filter_map(row).collect();
-        let after = after.map(key).unwrap_or_default();
-        let (mut files, mut merge, mut merged) = (base_rows.chunks(file_rows), Merge::new(after.clone()), Vec::new());
-        loop {
-            match merge.next(batch_bytes) {
-                MergeStep::Rows(rows) => merged.extend(rows.into_iter().map(|row| (row.key, row.item))),
-                MergeStep::NeedsRows => merge.add_rows(files.next().map(<[Row]>::to_vec)),
-                MergeStep::NeedsFold(after) => merge.set_fold(folded(&log, after, fold_bytes, FoldMode::At(at_ms))),
-                MergeStep::Done => break,
-            }
+        let mut table: Table = (0..).zip(&read_at).filter_map(row).collect();
+        for change in folded(&log, fold_bytes, FoldMode::At(at_ms)) {
+            table.remove(&change.key);
+            table.extend(change.new.or(change.old).map(|item| (change.key, item)));
         }
-        let expected: Vec<_> = table_at(&tables[0], &log, at_ms).into_iter().filter(|(key, _)| *key > after).collect();
-        prop_assert_eq!(merged, expected);
+        prop_assert_eq!(table, table_at(&tables[0], &log, at_ms));
     }
 
     #[test]
@@ -85,11 +96,12 @@ proptest! {
         writes in writes(),
         from_ms in 0..50u64,
         length_ms in 0..30u64,
+        fold_bytes in 0..3_000usize,
     ) {
         let (log, tables) = history(&writes);
         let mut table = table_at(&tables[0], &log, from_ms);
-        let mut fold = folded(&log, Bytes::new(), usize::MAX, FoldMode::Between(from_ms, from_ms + length_ms));
-        while let Some(ItemChange { key, old, new, .. }) = fold.pop() {
+        let mode = FoldMode::Between(from_ms, from_ms + length_ms);
+        for ItemChange { key, old, new, .. } in folded(&log, fold_bytes, mode) {
             prop_assert_eq!(table.remove(&key), old);
             table.extend(new.map(|new| (key, new)));
         }

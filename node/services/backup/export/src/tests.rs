@@ -16,6 +16,7 @@ pub(crate) fn export(request: ExportRequest) -> Export {
         key: KeySchema { hash: KeyAttribute { name: "pk".into(), key_type: KeyType::String }, range: None },
         time_ms: 1_792_884_000_000,
         chains: Vec::new(),
+        partitions: 1,
         state: ExportState::Data(ExportPosition::default()),
         files: Vec::new(),
         items: 0,

@@ -10,7 +10,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use stator_archive::{Folder, Keyring};
+use stator_archive::{Folder, Keyring, TemporaryFiles};
 use stator_catalog::{
     Catalog, Outcome,
     archive::{ArchiveChange, ChainChange, ChainId, PointInTime},
@@ -43,6 +43,7 @@ pub struct ArchiveDeps {
     pub keys: Keyring,
     pub open_other: ArchiveOpener,
     pub buckets: Arc<dyn Buckets>,
+    pub temporary: TemporaryFiles,
     pub settings: Settings,
 }
 
@@ -66,10 +67,13 @@ pub struct Archive {
 
 impl Archive {
     pub fn new(node: &Arc<Node>, deps: ArchiveDeps, registry: &mut Registry) -> Arc<Archive> {
-        let ArchiveDeps { objects, is_default, keys, open_other, buckets, settings } = deps;
+        let ArchiveDeps { objects, is_default, keys, open_other, buckets, temporary, settings } = deps;
         let environment = node.environment().clone();
-        let store =
-            Store { metrics: Metrics::new(registry), ..Store::new(objects, Arc::new(keys), environment.clone()) };
+        let store = Store {
+            metrics: Metrics::new(registry),
+            temporary,
+            ..Store::new(objects, Arc::new(keys), environment.clone())
+        };
         let (partition_client, tables, failure) = (node.partition_client(), node.clone(), Mutex::default());
         let (session, lease) = (environment.random.next_u64(), Mutex::default());
         Arc::new(Archive {

@@ -43,6 +43,8 @@ pub enum ArchiveError {
     Store(#[from] ObjectError),
     #[error("{key} cannot be read: {error}")]
     File { key: String, error: FileError },
+    #[error("cannot sort the archive's changes in a temporary file in the data directory: {0}")]
+    TemporaryFile(String),
     /// The requested data is not in the archive and never will be.
     #[error("{0}")]
     Lost(String),

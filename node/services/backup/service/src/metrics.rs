@@ -7,6 +7,7 @@ stator_environment::metrics! {
     pub(crate) struct Metrics in "stator_archive" {
         pub written_bytes: Counter => "Bytes of base snapshots and log segments that this node wrote to the archive",
         pub read_bytes: Counter => "Bytes of base snapshots and log segments that this node read from the archive",
+        pub sorted_bytes: Counter => "Bytes that this node wrote to temporary files to sort archived changes",
         pub failures: Counter => "Archive operations of this node that failed or were rejected",
     }
 }

@@ -3,37 +3,24 @@
 
 use crate::{
     Archive, ArchiveError,
-    resizes::{ask_retired, ask_routed, partition_count},
+    layout::{layout_of, measure, restored_layout, shared_files},
+    resizes::{ask_retired, ask_routed},
 };
-use stator_archive::{Folder, Manifest};
+use stator_archive::{Folder, TableSizes};
 use stator_catalog::{
     Catalog, CatalogRefusal, Outcome, TableDescription, TableSpec,
     archive::{
         ArchiveChange, ArchiveRefusal, Backup, BackupChange, BackupState, Restore, RestoreChange, RestoreSource, Window,
     },
-    loading::NewTable,
+    loading::{Layout, NewTable},
 };
 use stator_cluster::ChangeError;
-use stator_commands::{
-    archive::{DescribeArchive, DescribeArchiveLog},
-    items::Count,
-};
-use stator_item::{IndexNumber, TableId};
-use std::sync::Arc;
+use stator_commands::archive::{DescribeArchive, DescribeArchiveLog};
+use stator_item::TableId;
+use std::{sync::Arc, time::Duration};
 
-/// A restored table gets a partition for each this many bytes, so that none must split as soon as it is ACTIVE.
-const PARTITION_BYTES: u64 = 512 << 20;
-
-/// Returns the least number of partitions for a restore of a table of `bytes` bytes that had `partitions` partitions.
-pub(crate) fn restored_partitions(partitions: usize, bytes: u64) -> usize {
-    partitions.max(bytes.div_ceil(PARTITION_BYTES) as usize)
-}
-
-/// Returns the least number of partitions for a restore from `manifest`.
-pub fn restored_partitions_of(manifest: &Manifest) -> usize {
-    let bytes = manifest.parts.iter().flat_map(|part| &part.base_files).map(|file| file.bytes);
-    restored_partitions(partition_count(manifest), bytes.fold(0, u64::saturating_add))
-}
+/// How long the request for a restore reads the archive to choose its builders.
+const LAYOUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The new table, in status CREATING, and its restore, which may already have ended.
 type StartedRestore = (Arc<TableDescription>, Restore);
@@ -107,27 +94,19 @@ impl Archive {
     pub async fn restore_backup(&self, backup: &Backup, spec: TableSpec) -> Result<StartedRestore, ArchiveError> {
         self.check().await?;
         let at_ms = backup.point_in_time.map_or(backup.id.created_ms, |point_in_time| point_in_time.at_ms);
-        let partitions = match self.partitions_of(backup.table.id) {
-            0 => self.partitions_in_manifest(backup).await?,
-            partitions => partitions,
-        };
-        let partitions = restored_partitions(partitions, backup.point_in_time.map_or(0, |point| point.bytes));
-        self.restore((RestoreSource::Backup(backup.id), &backup.table.name), at_ms, (spec, partitions)).await
+        let key = Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id));
+        let manifest = self.environment.timeout(LAYOUT_TIMEOUT, self.store.manifest(&key)).await;
+        let sizes = TableSizes { items: backup.point_in_time.map_or(0, |point| point.bytes), ..TableSizes::default() };
+        let least = layout_of(self.partitions_of(backup.table.id), &sizes).partitions_min;
+        // If the manifest cannot be read, the restore waits for it or reports the error.
+        let mut layout = manifest.and_then(Result::ok).as_ref().map(restored_layout).unwrap_or_default();
+        layout.partitions_min = layout.partitions_min.max(least);
+        self.restore((RestoreSource::Backup(backup.id), &backup.table.name), at_ms, (spec, layout)).await
     }
 
     /// Returns the table's number of partitions, or 0 if the table no longer exists.
     fn partitions_of(&self, table: TableId) -> usize {
         self.tables.catalog().routing().partitions(table).count()
-    }
-
-    /// Returns the number of partitions in the backup's manifest, or 0 if it is missing or damaged. The restore then
-    /// reports the error.
-    async fn partitions_in_manifest(&self, backup: &Backup) -> Result<usize, ArchiveError> {
-        let key = Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id));
-        match self.store.manifest(&key).await {
-            Err(error) if error.is_permanent() => Ok(0),
-            manifest => manifest.map(|manifest| partition_count(&manifest)),
-        }
     }
 
     /// Implements RestoreTableToPointInTime. Restores to `at_ms`, or for `None` to the present, including every
@@ -141,21 +120,18 @@ impl Archive {
     ) -> Result<StartedRestore, ArchiveError> {
         self.check_not_leased()?;
         self.check().await?;
-        // If a partition does not answer, the table's number of partitions is a good enough measure of its size.
-        let counts = self.ask_all(source.id, &Count).await.unwrap_or_default().into_iter().flatten();
-        let bytes = counts.filter(|count| count.index == IndexNumber::ITEMS).map(|count| count.bytes).sum();
-        let partitions = restored_partitions(self.partitions_of(source.id), bytes);
+        let layout = layout_of(self.partitions_of(source.id), &measure(self, source).await);
         let is_latest = at_ms.is_none();
         let at_ms = match at_ms {
             Some(at_ms) => at_ms,
             None => self.barrier_now(source.id).await?.at_ms,
         };
-        let mut started = self.restore_at(source, at_ms, (spec.clone(), partitions)).await;
+        let mut started = self.restore_at(source, at_ms, (spec.clone(), layout.clone())).await;
         // The chosen backup chain may just have ended. Refresh the catalog and retry, because the next chain covers
         // that time.
         if is_outside(&started) {
             self.tables.newest(self.deadline()).await;
-            started = self.restore_at(source, at_ms, (spec, partitions)).await;
+            started = self.restore_at(source, at_ms, (spec, layout)).await;
         }
         if is_latest && is_outside(&started) {
             Err(ArchiveError::NotYet("the table's next backup chain is still starting"))
@@ -168,19 +144,25 @@ impl Archive {
         &self,
         source: &TableDescription,
         at_ms: u64,
-        new: (TableSpec, usize),
+        (spec, mut layout): (TableSpec, Layout),
     ) -> Result<StartedRestore, ArchiveError> {
-        let chain = self.tables.catalog().archive.chain_at(source.id, at_ms).map(|chain| chain.id);
+        let chain = self.tables.catalog().archive.chain_at(source.id, at_ms).cloned();
         let chain = chain.ok_or_else(|| refused(ArchiveRefusal::OutsideOfWindow))?;
-        self.restore((RestoreSource::Chain(source.id, chain), &source.name), at_ms, new).await
+        // If this fails or takes long, all nodes become builders. That is the right choice for a large table.
+        let files = async {
+            let mut manifest = self.store.manifest(&Folder::from(&*chain).manifest(None)).await.ok()?;
+            self.store.add_segments(&mut manifest, at_ms).await.ok().map(|_| shared_files(&manifest))
+        };
+        layout.shared_files = self.environment.timeout(LAYOUT_TIMEOUT, files).await.flatten().unwrap_or_default();
+        self.restore((RestoreSource::Chain(source.id, chain.id), &source.name), at_ms, (spec, layout)).await
     }
 
-    /// Starts a restore from `source` into a new table with at least `partitions` partitions.
+    /// Starts a restore from `source` into a new table.
     pub async fn restore(
         &self,
         (source, source_table_name): (RestoreSource, &str),
         at_ms: u64,
-        (spec, partitions): (TableSpec, usize),
+        (spec, layout): (TableSpec, Layout),
     ) -> Result<StartedRestore, ArchiveError> {
         let restore = Restore {
             table_name: spec.name.clone(),
@@ -191,7 +173,7 @@ impl Archive {
             progress: Default::default(),
             failure: None,
         };
-        let table = NewTable { partitions: Some(partitions as u64), ..spec.into() };
+        let table = NewTable { layout, ..spec.into() };
         let start = RestoreChange::Start { table: Box::new(table), restore: Box::new(restore.clone()) };
         match self.change(ArchiveChange::Restore(start)).await? {
             Outcome::Table(table) => Ok((table, restore)),

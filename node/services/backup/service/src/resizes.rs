@@ -1,7 +1,7 @@
 //! Continues backup chains across partition splits and merges (`docs/design/archive.md`, "Splits and merges").
 
 use crate::{Archive, ArchiveError, Store, fork::mark_fork};
-use futures::future::{join_all, try_join};
+use futures::future::{join_all, try_join, try_join_all};
 use stator_archive::{Coverage, Folder, LogEnd, Manifest, PartitionRange};
 use stator_catalog::{Catalog, PartitionDescription, archive::Chain, resize::Resizes};
 use stator_commands::{
@@ -13,6 +13,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+
+const CONCURRENT_LISTINGS_MAX: usize = 16;
 
 /// Partitions, each with its answer to a command.
 pub(crate) type Answers<T> = Vec<(Arc<PartitionDescription>, T)>;
@@ -170,8 +172,9 @@ impl Store {
         let successors = ends.iter().flat_map(|end| &end.successors).map(|range| range.partition);
         let partitions: BTreeSet<u64> = manifest.parts.iter().map(|part| part.partition).chain(successors).collect();
         let mut listed = BTreeMap::new();
-        for partition in partitions {
-            listed.insert(partition, self.segments(&folder, partition, None).await?);
+        for batch in Vec::from_iter(partitions).chunks(CONCURRENT_LISTINGS_MAX) {
+            let listings: Vec<_> = batch.iter().map(|partition| self.segments(&folder, *partition, None)).collect();
+            listed.extend(batch.iter().copied().zip(try_join_all(listings).await?));
         }
         let mut coverage = manifest.select_segments(listed, &ends, at_ms);
         if let Ok(Coverage { reached_ms, gap: gap @ None }) = &mut coverage

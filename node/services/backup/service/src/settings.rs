@@ -9,8 +9,7 @@ pub struct Settings {
     pub interval: Duration,
     /// The target size of a base snapshot file or log segment, in bytes.
     pub file_bytes: u64,
-    /// Memory limit in bytes for merging one partition's changes. If they need more, the segments are read in several
-    /// passes.
+    /// Memory limit in bytes for sorting a partition's changes. The rest goes to temporary files.
     pub fold_bytes_max: usize,
     /// Bytes of items that a restore, export or import reads at once. A batch has at least one item.
     pub batch_bytes: usize,
@@ -41,6 +40,10 @@ pub struct Settings {
     pub builder_timeout: Duration,
     /// Shortens the recovery periods. The catalog's leader stores its value in the catalog.
     pub time_scale: TimeScale,
+    /// A restore or import fails if one of its partitions would have to be built again more often than this.
+    pub replacements_max: u32,
+    /// An import gets a partition for each this many bytes of input. It should be half of the split size.
+    pub import_partition_bytes: u64,
 }
 
 impl Default for Settings {
@@ -62,6 +65,8 @@ impl Default for Settings {
             stall_timeout: Duration::from_secs(3_600),
             builder_timeout: Duration::from_secs(30),
             time_scale: TimeScale::default(),
+            replacements_max: 3,
+            import_partition_bytes: 512 << 20,
         }
     }
 }

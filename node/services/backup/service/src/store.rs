@@ -4,8 +4,8 @@
 use crate::{ArchiveError, RestorePoint, metrics::Metrics};
 use bytes::Bytes;
 use stator_archive::{
-    DataKey, File, FileError, Folder, ItemChange, Keyring, Manifest, NONCE_BYTES, SealedFile, Segment, decode_changes,
-    decode_rows,
+    DataKey, File, FileError, Folder, ItemChange, Keyring, Manifest, NONCE_BYTES, SealedFile, Segment, TemporaryFiles,
+    decode_changes, decode_rows, memory_files,
 };
 use stator_catalog::archive::WrappedKey;
 use stator_changelog::SequenceNumber;
@@ -27,11 +27,27 @@ pub struct Store {
     pub keys: Arc<Keyring>,
     pub(crate) environment: Environment,
     pub(crate) metrics: Metrics,
+    pub(crate) temporary: TemporaryFiles,
+}
+
+/// The stored bytes of a data file, which are not verified yet.
+pub(crate) struct FetchedFile {
+    label: String,
+    file: File,
+    stored: Bytes,
+}
+
+impl FetchedFile {
+    /// Verifies, decrypts and expands the file, then decodes its records with `read`. Takes milliseconds of CPU time.
+    pub fn open<T>(&self, key: &ChainKey, read: impl FnOnce(Bytes) -> Result<T, FileError>) -> Result<T, ArchiveError> {
+        let opened = self.file.open(&self.stored, &self.label, key.as_deref()).and_then(read);
+        opened.map_err(|error| unreadable(&format!("{}{}", self.label, self.file.sha256), error))
+    }
 }
 
 impl Store {
     pub fn new(objects: Arc<dyn Objects>, keys: Arc<Keyring>, environment: Environment) -> Store {
-        Store { objects, keys, environment, metrics: Metrics::default() }
+        Store { objects, keys, environment, metrics: Metrics::default(), temporary: memory_files() }
     }
 
     /// Lists all objects with the given key prefix.
@@ -160,11 +176,15 @@ impl Store {
         key: &ChainKey,
         read: impl FnOnce(Bytes) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, ArchiveError> {
-        let (name, file, key) = (format!("{label}{}", file.sha256), file.clone(), key.clone());
-        let stored = self.get(&name).await?;
+        let (fetched, key) = (self.fetch(label, file.clone()).await?, key.clone());
+        self.blocking(move || fetched.open(&key, read)).await?
+    }
+
+    /// Fetches the data file whose key is `label` followed by its hash.
+    pub(crate) async fn fetch(&self, label: String, file: File) -> Result<FetchedFile, ArchiveError> {
+        let stored = self.get(&format!("{label}{}", file.sha256)).await?;
         self.metrics.read_bytes.inc_by(stored.len() as u64);
-        let opened = self.blocking(move || read(file.open(&stored, &label, key.as_deref())?)).await?;
-        opened.map_err(|error| unreadable(&name, error))
+        Ok(FetchedFile { label, file, stored })
     }
 
     /// Verifies an archive file by decoding all its records. Without the backup chain's encryption key, checks only the

@@ -223,6 +223,9 @@ pub struct Export {
     /// The backup chains that the export reads, each with the point in time up to which it is read. They are retained
     /// while the export is in progress.
     pub chains: Vec<(ChainId, u64)>,
+    /// The number of equal token ranges that [`ExportPosition::partition`] counts. It is the number of the table's
+    /// partitions when the export started, because those in the archive may change while it runs.
+    pub partitions: u64,
     /// The export's lifecycle state.
     pub state: ExportState,
     /// The data files written so far. Cleared when the export ends, because the manifest then lists them.
@@ -257,6 +260,7 @@ impl Export {
             key: table.key.clone(),
             time_ms,
             chains: chains(catalog, table, &request, (time_ms, id.created_ms))?,
+            partitions: catalog.routing().partitions(table.id).count() as u64,
             request,
             state: ExportState::Data(ExportPosition::default()),
             files: Vec::new(),

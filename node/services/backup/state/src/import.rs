@@ -18,6 +18,7 @@ use stator_catalog::{
     loading::{self, BuildChange, NewTable},
     section::{Event, Section, Unused},
 };
+use stator_item::NodeId;
 use std::sync::Arc;
 
 /// Maximum number of concurrent imports (DynamoDB's quota).
@@ -71,6 +72,15 @@ pub enum ImportChange {
     Step(JobId, Step),
     /// Updates the builds of the table's partitions. Replacing a partition restarts the import at its first record.
     Build(JobId, BuildChange),
+    /// Gives the table the partitions that the size of its input needs. Ignored after the first checkpoint.
+    Divide {
+        /// The import.
+        id: JobId,
+        /// The least number of partitions.
+        partitions: u64,
+        /// Unresponsive nodes to avoid when placing replicas.
+        avoid: Vec<NodeId>,
+    },
 }
 
 stator_catalog::section_from!(Imports: ImportChange => Change);
@@ -102,6 +112,7 @@ impl Section for Imports {
                 Ok(outcome)
             }
             ImportChange::Build(id, change) => Ok(change_builds(catalog, id, change)),
+            ImportChange::Divide { id, partitions, avoid } => Ok(divide(catalog, id, partitions, &avoid)),
         }
     }
 
@@ -144,9 +155,7 @@ fn start(
         let text = format!("Only {IMPORTS_MAX} import operations can be done simultaneously");
         return Err(CatalogRefusal::LimitExceeded(text));
     }
-    let avoid = table.avoid.clone();
     let table = loading::start(catalog, table, at)?;
-    loading::start_builds(catalog, table.id, &avoid);
     Ok(Outcome::Job(catalog.section_mut::<Imports>().add(request, &table, number, at)))
 }
 
@@ -158,8 +167,21 @@ fn change_builds(catalog: &mut Catalog, id: JobId, change: BuildChange) -> Outco
     if !is_replacement || outcome != Outcome::Done {
         return outcome;
     }
-    // The new partition lacks the items that the checkpoint counts. Take the job from its worker, so that the worker
-    // cannot save a later checkpoint.
+    restart(catalog, import)
+}
+
+fn divide(catalog: &mut Catalog, id: JobId, partitions: u64, avoid: &[NodeId]) -> Outcome {
+    let is_new = |import: &&Arc<Import>| import.stage == Stage::Reading && import.progress.number == 0;
+    let Some(import) = catalog.imports().by_id(id).filter(is_new).map(|import| Import::clone(import)) else {
+        return Outcome::Unchanged;
+    };
+    loading::divide(catalog, import.table, partitions, avoid);
+    restart(catalog, import)
+}
+
+/// Makes an import start again, because a new partition lacks the items that the checkpoint counts. Takes the job from
+/// its worker, so that the worker cannot save a later checkpoint.
+fn restart(catalog: &mut Catalog, import: Import) -> Outcome {
     let Progress { number, listing, .. } = import.progress;
     let progress = Progress { number: number + 1, listing, ..Progress::default() };
     catalog.section_mut::<Imports>().put(Import { worker: 0, progress, ..import })

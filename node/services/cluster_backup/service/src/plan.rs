@@ -5,8 +5,8 @@ use crate::{
     files,
 };
 use stator_admin_common::text;
-use stator_backup_service::{ArchiveError, Restorable, Store, restored_partitions_of};
-use stator_catalog::{TableDescription, archive::ChainId};
+use stator_backup_service::{ArchiveError, Restorable, Store, restored_layout};
+use stator_catalog::{TableDescription, archive::ChainId, loading::Layout};
 use stator_cluster_backup_state::{
     Snapshot, TableSettings, code_of,
     layout::{self, CODE, NoSnapshot, SCHEDULES, SnapshotName, code_key},
@@ -20,7 +20,7 @@ pub(crate) struct TableSource {
     pub manifest: String,
     /// The table's point in time. It is before the cluster's if the archive has no later state of the table.
     pub at_ms: u64,
-    pub partitions: u64,
+    pub layout: Layout,
     pub is_backup: bool,
     pub chain: ChainId,
     /// Whether a chain of point-in-time recovery starts after the requested time.
@@ -229,7 +229,7 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
     }
     Ok(TableSource {
         at_ms: found.until_ms.min(until_ms),
-        partitions: restored_partitions_of(&found.manifest) as u64,
+        layout: restored_layout(&found.manifest),
         is_backup: found.manifest.backup.is_some(),
         chain: found.manifest.chain,
         has_later_chain,

@@ -333,7 +333,7 @@ impl Restorer<'_> {
             progress: RestoreProgress::default(),
             failure: None,
         };
-        let table = NewTable { partitions: Some(source.partitions), ..NewTable::from(replay::table_spec(settings)) };
+        let table = NewTable { layout: source.layout.clone(), ..NewTable::from(replay::table_spec(settings)) };
         let start = RestoreChange::Start { table: Box::new(table), restore: Box::new(restore) };
         ClusterBackupChange::RestoreTable(start).into()
     }

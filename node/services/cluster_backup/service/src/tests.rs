@@ -68,6 +68,7 @@ impl Fixture {
             key: None,
             from_ms: 1,
             backup: None,
+            sizes: Default::default(),
             parts: vec![part],
             successors: Vec::new(),
         };
@@ -151,7 +152,7 @@ async fn table_whose_files_end_earlier_is_outdated_unless_its_changes_were_being
     let idle = || TableSource {
         manifest: String::new(),
         at_ms: 5,
-        partitions: 1,
+        layout: Default::default(),
         is_backup: false,
         chain: ChainId(1),
         has_later_chain: false,

@@ -19,7 +19,7 @@ use stator_catalog::{
 };
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Direction, Family, KeyRange};
-use stator_item::{IndexNumber, NodeId, key::token_bounds};
+use stator_item::{IndexNumber, NodeId, TableId, key::token_bounds};
 use std::{ops::ControlFlow, sync::Arc};
 
 const SOURCE: &str = "indexed";
@@ -267,4 +267,34 @@ pub(crate) fn interrupted_build(seed: u64) -> ScenarioResult {
         check_restored(fixture).await?;
         check_replicas_and_delete(fixture).await
     })
+}
+
+pub(crate) fn builders_keep_filling(seed: u64) -> ScenarioResult {
+    with_fixture(seed, Settings { replacements_max: 1, ..settings() }, async |fixture| {
+        let arn = back_up_indexed_table(fixture).await?;
+        fixture.ctx.cluster.add(1.0).await?;
+        fixture.stores.inject_faults(|call| call.key.contains("/copy-").then_some(StoreFault::Unavailable));
+        let table = restore_until(fixture, &arn, Step::Created).await?.table;
+        fill_builders(fixture, table).await?;
+        let failure = fixture.catalog().archive.restores.get(&table).and_then(|restore| restore.failure.clone());
+        let is_explained = failure.as_ref().is_some_and(|reason| reason.contains("was built 2 times"));
+        ensure(is_explained, || format!("the restore ended with {failure:?}"))
+    })
+}
+
+/// Keeps the disk of the node that builds the table's first partition full, until the table has no builds.
+pub(super) async fn fill_builders(fixture: &ArchiveFixture<'_>, table: TableId) -> StepResult {
+    let cluster = &fixture.ctx.cluster;
+    let has_ended = |fixture: &ArchiveFixture<'_>| {
+        let catalog = fixture.catalog();
+        let first = catalog.routing().partitions(table).next().filter(|one| loading::is_building(&catalog, one.id));
+        let builder = first.map(|partition| partition.members[0].node);
+        for node in cluster.nodes() {
+            cluster.disk(node, |disk| disk.rows.set_nearly_full(Some(node) == builder));
+        }
+        builder.is_none()
+    };
+    fixture.wait_until("the end of the builds", has_ended).await?;
+    fixture.stores.heal();
+    Ok(())
 }

@@ -9,7 +9,10 @@ use crate::scenarios::{
 use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
-use stator_catalog::archive::{RestoreSource, restored_spec};
+use stator_catalog::{
+    archive::{RestoreSource, restored_spec},
+    loading::Layout,
+};
 use stator_commands::archive::DescribeArchive;
 use stator_dynamodb_api::Operation as Api;
 use stator_item::{KeyPart, Token};
@@ -17,7 +20,7 @@ use stator_item::{KeyPart, Token};
 const SOURCE: &str = "upper";
 const TARGET: &str = "repartitioned";
 /// No source table has a multiple of this many partitions.
-const PARTITIONS: usize = 7;
+const PARTITIONS: u64 = 7;
 
 /// Returns settings with one base snapshot file for each partition, and one item in each batch.
 fn settings() -> Settings {
@@ -49,7 +52,8 @@ async fn restore(fixture: &ArchiveFixture<'_>) -> StepResult {
     let backup = fixture.catalog().archive.backups.values().next().cloned().ok_or("there is no backup")?;
     let at_ms = backup.point_in_time.map_or(0, |point| point.at_ms);
     let (archive, spec) = (fixture.stores.open(TABLE_NODES[0], &node), restored_spec(&backup.table, TARGET));
-    let started = archive.restore((RestoreSource::Backup(backup.id), SOURCE), at_ms, (spec, PARTITIONS)).await;
+    let layout = Layout { partitions_min: PARTITIONS, ..Layout::default() };
+    let started = archive.restore((RestoreSource::Backup(backup.id), SOURCE), at_ms, (spec, layout)).await;
     let table = started.map_err(|error| error.to_string())?.0.id;
     fixture.wait_until("the end of the restore", |fixture| fixture.catalog().archive.restore(table).is_none()).await?;
     let (catalog, client) = (fixture.catalog(), node.partition_client());

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     MembershipProposal, PartitionDescription, Recover, Role,
-    loading::{Build, BuildChange, NewTable, builds, is_building, is_loading},
+    loading::{Build, BuildChange, Layout, NewTable, SharedFiles, builds, is_building, is_loading},
     recovery::Survivor,
     step::tests::samples::plain_index,
 };
@@ -30,7 +30,7 @@ impl Fixture {
     }
 
     fn report(&mut self, partition: PartitionId, items: u64, is_complete: bool) -> bool {
-        let build = Build { is_complete, items, bytes: 10 * items };
+        let build = Build { is_complete, items, bytes: 10 * items, replacements: 0 };
         self.build(BuildChange::Report { partition, build, bytes_expected: 1_000 })
     }
 
@@ -92,6 +92,8 @@ fn replaced_partition_is_built_again_under_a_new_id_and_ignores_its_former_build
     assert!(new.id > former.id && new.tokens == former.tokens && new.members[0].node != former.members[0].node);
     assert!(is_building(&fixture.catalog, new.id) && fixture.restored_items() == 0);
     assert!(!fixture.report(former.id, 3, true) && !fixture.build(replace));
+    assert!(fixture.report(new.id, 1, false));
+    assert_eq!(builds(&fixture.catalog, fixture.table).unwrap()[&new.id].replacements, 1);
 }
 
 #[test]
@@ -141,5 +143,41 @@ fn recovery_fails_only_the_restore_whose_table_or_index_has_a_recovered_partitio
         assert!(failure.is_some_and(|failure| failure.contains("stator recover")));
         assert_eq!(fixture.catalog.table_by_id(table.id).unwrap().status, TableStatus::Deleting);
         assert!(fixture.catalog.archive.restore(fixture.table).is_some(), "the other restore must continue");
+    }
+}
+
+/// Starts a restore with two global indexes in a cluster of three nodes that are configured for `partitions`.
+fn restoring_with(partitions: Option<u64>, layout: Layout) -> Fixture {
+    let mut fixture = Fixture { catalog: cluster(3), table: TableId(0), now_ms: DAY_MS };
+    let mut start = Change::from(restores::start_change(restores::manifest(), "copy", 0));
+    let new = start.new_table().unwrap();
+    new.spec.global_indexes.extend([plain_index("empty", None), plain_index("large", None)]);
+    (new.partitions, new.layout) = (partitions, layout);
+    let Ok(Outcome::Table(table)) = fixture.step(start) else { panic!("the restore should start") };
+    Fixture { table: table.id, ..fixture }
+}
+
+#[test]
+fn restore_gives_the_table_and_each_index_their_own_minimum_of_partitions() {
+    for (setting, expected) in [(Some(1), [16, 1, 3]), (Some(4), [16, 4, 4]), (Some(20), [20, 20, 20])] {
+        let index_partitions_min = [("large".to_owned(), 3)].into();
+        let fixture = restoring_with(setting, Layout { partitions_min: 16, index_partitions_min, ..Layout::default() });
+        let count = |offset| fixture.catalog.routing().partitions(TableId(fixture.table.0 + offset)).count();
+        assert_eq!([0, 1, 2].map(count), expected);
+    }
+}
+
+#[test]
+fn restore_gives_partitions_that_share_large_files_to_one_builder() {
+    const HALF: u64 = 1 << 63;
+    let shared = |first_token, last_token, permille| SharedFiles { first_token, last_token, permille };
+    for (shared_files, expected) in [
+        (vec![shared(0, u64::MAX, 70)], vec![2, 2, 2]),
+        (vec![shared(0, HALF - 1, 400), shared(HALF, u64::MAX, 400)], vec![3, 3]),
+        (vec![shared(0, u64::MAX, 200)], vec![6]),
+    ] {
+        let partitions = restoring_with(Some(6), Layout { shared_files, ..Layout::default() }).partitions();
+        let adjacent = partitions.chunk_by(|one, next| one.members[0].node == next.members[0].node);
+        assert_eq!(Vec::from_iter(adjacent.map(<[_]>::len)), expected);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the archive's protection against wrong clocks and against the loss of backups.
 
 use super::*;
-use crate::{ResourcePolicyChange, loading::NewTable};
+use crate::ResourcePolicyChange;
 use stator_item::NodeId;
 
 const HOUR_MS: u64 = DAY_MS / 24;
@@ -270,27 +270,6 @@ fn resource_policy_of_a_deleted_table_is_kept_while_the_table_has_backups() {
     assert!(fixture.catalog.resource_policies().get(fixture.table, None).is_some());
     fixture.step(ArchiveChange::Backup(last, BackupChange::Expire { now_ms: u64::MAX })).unwrap();
     assert!(fixture.catalog.resource_policies().is_empty());
-}
-
-#[test]
-fn restored_table_has_at_least_as_many_partitions_as_its_source() {
-    for (nodes, source, setting, expected) in [
-        (1, Some(3), None, Some(3)),
-        (1, Some(3), Some(2), Some(3)),
-        (1, Some(3), Some(8), Some(8)),
-        (3, Some(9), None, Some(9)),
-        // A new on-demand table has one partition by default, like the source.
-        (3, Some(1), None, None),
-        (3, None, Some(2), Some(2)),
-    ] {
-        let spec = crate::TableSpec::plain("new", "h", crate::BillingSpec::OnDemand { throughput: None });
-        let table = NewTable { partitions: source, ..spec.into() };
-        assert_eq!(table.partitions_in(&cluster(nodes), setting), expected, "{nodes} {source:?} {setting:?}");
-    }
-    let spec =
-        crate::TableSpec::plain("new", "h", crate::BillingSpec::Provisioned { throughput: crate::ON_DEMAND_WARM });
-    let table = NewTable { partitions: Some(2), ..spec.into() };
-    assert_eq!(table.partitions_in(&cluster(3), None), None, "this capacity needs more partitions than the source has");
 }
 
 #[test]

@@ -150,11 +150,12 @@ fn table_keeps_status_deleting_when_its_partitions_report_ready_late() {
 #[test]
 fn restored_or_imported_table_becomes_active_only_after_its_data_is_loaded() {
     let mut catalog = cluster(4);
-    let new = loading::NewTable { spec: spec("t"), partitions: Some(2), tables_max: Some(1), avoid: vec![NodeId(2)] };
+    let new =
+        loading::NewTable { partitions: Some(2), tables_max: Some(1), avoid: vec![NodeId(2)], ..spec("t").into() };
     let at = Stamp { now_ms: 1_000 };
     let id = loading::start(&mut catalog, new.clone(), &at).expect("the table limit is not reached").id;
     assert!(loading::start(&mut catalog, loading::NewTable { spec: spec("u"), ..new }, &at).is_err());
-    assert_eq!(partition_nodes(&catalog, id), vec![BTreeSet::from([1, 3, 4]); 2]);
+    assert_eq!(partition_nodes(&catalog, id), [BTreeSet::from([3]), BTreeSet::from([4])]);
     for (finishes, status) in [(true, TableStatus::Active), (false, TableStatus::Deleting)] {
         let mut catalog = catalog.clone();
         assert!(loading::is_loading(&catalog, id));

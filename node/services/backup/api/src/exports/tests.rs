@@ -102,6 +102,7 @@ fn export_description_omits_options_that_were_not_requested() {
         key: table.key.clone(),
         time_ms: 1_500,
         chains: Vec::new(),
+        partitions: 1,
         state: ExportState::Data(Default::default()),
         files: Vec::new(),
         items: 0,

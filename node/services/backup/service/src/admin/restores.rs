@@ -1,7 +1,7 @@
 //! Server side of restores and test restores.
 
 use super::{Backups, CANCELLED, archive_error_status, backup_named, health, validate_name};
-use crate::{ClockSkews, RestoreTarget, restored_partitions_of};
+use crate::{ClockSkews, RestoreTarget, restored_layout};
 use stator_admin_common::{CATALOG_TIMEOUT, change_catalog, text};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
@@ -91,7 +91,7 @@ impl Backups {
         if matches!(restore_point, RestoreTarget::At(_)) && !request.ignore_clock_skew {
             store.check_time(&found.manifest.folder(), at_ms).await.map_err(archive_error_status)?;
         }
-        let new = (restored_spec(&found.manifest.table, target), restored_partitions_of(&found.manifest));
+        let new = (restored_spec(&found.manifest.table, target), restored_layout(&found.manifest));
         let source = RestoreSource::Manifest { location: Some(location), key: found.key };
         let (created, restore) =
             self.archive.restore((source, table), at_ms, new).await.map_err(archive_error_status)?;

@@ -1,6 +1,6 @@
 //! The steps that restores and imports share when they build partitions from files (`docs/design/archive.md`).
 
-use crate::ArchiveError;
+use crate::{ArchiveError, Settings};
 use parking_lot::Mutex;
 use stator_catalog::{
     Catalog, Member, PartitionDescription,
@@ -67,12 +67,22 @@ impl PurgedLogs {
 pub(super) struct BlockedBuilds(BTreeMap<PartitionId, Duration>);
 
 impl BlockedBuilds {
-    /// Updates the times, and returns the change that replaces a partition that has been blocked for `timeout`.
-    pub fn replacement(&mut self, node: &Node, table: TableId, timeout: Duration) -> Option<BuildChange> {
-        let (catalog, usable, now) = (node.catalog(), usable_nodes(node), node.environment().clock.elapsed());
-        let avoid: Vec<NodeId> = catalog.joined_nodes().map(|node| node.id).filter(|id| !usable.contains(id)).collect();
+    /// Updates the times, and returns the changes that replace the partitions that have been blocked for too long.
+    ///
+    /// # Errors
+    /// The reason why the restore or import must fail, if such a partition has been replaced too often.
+    pub fn replacements(
+        &mut self,
+        node: &Node,
+        table: TableId,
+        settings: &Settings,
+    ) -> Result<Vec<BuildChange>, String> {
+        let (catalog, avoid, now) = (node.catalog(), unusable_nodes(node), node.environment().clock.elapsed());
         let can_replicate = loading::can_replicate(&catalog, &avoid);
-        let is_down = |member: &Member| !usable.contains(&member.node) || catalog.is_lost(member.replica);
+        let is_joined = |id: NodeId| catalog.joined_nodes().any(|node| node.id == id);
+        let is_down = |member: &Member| {
+            avoid.contains(&member.node) || !is_joined(member.node) || catalog.is_lost(member.replica)
+        };
         // Planned replicas count too, because rolling back a membership change can take longer than a new build. Other
         // nodes count only once the build is complete, because they may be back by then.
         let is_blocked = |partition: &PartitionDescription| {
@@ -81,20 +91,32 @@ impl BlockedBuilds {
         };
         let blocked = loading::unfinished_partitions(&catalog, table).filter(|partition| is_blocked(partition));
         self.0 = blocked.map(|one| (one.id, self.0.get(&one.id).copied().unwrap_or(now))).collect();
-        let (&partition, _) = self.0.iter().find(|(_, since)| now >= **since + timeout)?;
-        match can_replicate {
-            true => tracing::warn!(%table, %partition, "a new partition lost a replica; building it again"),
-            false => tracing::warn!(%table, "too few nodes respond; loading the table again through the Raft log"),
-        }
-        Some(BuildChange::Replace { partition, avoid })
+        let expired = self.0.iter().filter(|(_, since)| now >= **since + settings.builder_timeout);
+        let replace = |(&partition, _): (&PartitionId, _)| {
+            let build = loading::builds(&catalog, table).and_then(|builds| builds.get(&partition));
+            let attempts = build.map_or(0, |build| build.replacements).saturating_add(1);
+            match can_replicate {
+                true if attempts > settings.replacements_max => {
+                    return Err(format!(
+                        "a partition was built {attempts} times, and each time a node ran out of disk space or stopped \
+                         responding: check `stator status`, add space or nodes, and start again"
+                    ));
+                }
+                true => tracing::warn!(%table, %partition, "a new partition lost a replica; building it again"),
+                false => tracing::warn!(%table, "too few nodes respond; loading the table again through the Raft log"),
+            }
+            Ok(BuildChange::Replace { partition, avoid: avoid.clone() })
+        };
+        expired.map(replace).collect()
     }
 }
 
-/// Returns the live nodes with free disk space. If none has any, returns all live nodes, because building a partition
-/// again would not help.
-fn usable_nodes(node: &Node) -> BTreeSet<NodeId> {
+/// Returns the nodes that are down or have no free disk space. If no node has space, returns only those that are down,
+/// because building a partition again would not help.
+pub(super) fn unusable_nodes(node: &Node) -> Vec<NodeId> {
     let alive = node.alive();
     let has_space = |id: &NodeId| !node.impairments.of(*id).contains(&Impairment::DiskFull);
     let with_space: BTreeSet<NodeId> = alive.iter().copied().filter(has_space).collect();
-    if with_space.is_empty() { alive } else { with_space }
+    let usable = if with_space.is_empty() { alive } else { with_space };
+    node.catalog().joined_nodes().map(|node| node.id).filter(|id| !usable.contains(id)).collect()
 }

@@ -5,7 +5,6 @@ use stator_archive::{File, Folder, Keyring, LogEnd, PartitionRange, encode_chang
 use stator_catalog::archive::ChainId;
 use stator_changelog::SequenceNumber;
 use stator_environment::Environment;
-use stator_item::Token;
 use stator_objects::MemoryObjects;
 
 /// The table has two items for each of the tokens below this one.
@@ -112,28 +111,34 @@ fn new_store() -> Store {
     Store::new(Arc::new(MemoryObjects::new("archive")), Arc::new(Keyring::default()), Environment::system())
 }
 
-/// Returns settings under which a pass folds one change, and settings under which it folds all.
+/// Returns settings under which each change is a run of its own, and settings under which all fit in memory.
 fn memory_limits() -> [Settings; 2] {
     [0, 1 << 20].map(|fold_bytes_max| Settings { fold_bytes_max, batch_bytes: 30, ..Settings::default() })
 }
 
-async fn read_all(mut reader: ItemReader) -> Vec<(Bytes, Bytes)> {
+async fn read_all(reader: &mut ItemReader, last: u64) -> Vec<(Bytes, Bytes)> {
     let mut items = Vec::new();
-    while let Some(rows) = reader.next().await.unwrap() {
+    while let Some(rows) = reader.next(last).await.unwrap() {
         items.extend(rows.into_iter().map(|row| (row.key, row.item)));
     }
     items
 }
 
 #[tokio::test]
-async fn parts_together_have_each_item_once_at_any_time_across_splits_and_merges() {
+async fn reader_returns_each_item_once_and_reads_each_file_once_across_splits_and_merges() {
     let store = new_store();
     let manifest = store_chain(&store, 0).await;
     for at_ms in (0..=END_MS).step_by(3) {
         let point = store.at(manifest.clone(), at_ms).await.unwrap();
         for settings in memory_limits() {
-            let mut items = read_all(point.items(0, Bytes::new(), &settings)).await;
-            items.extend(read_all(point.items(1, Bytes::new(), &settings)).await);
+            let (mut reader, mut items) = (point.items(0..=u64::MAX, Bytes::new(), &settings), Vec::new());
+            let read_before = store.metrics.read_bytes.get();
+            for last in (0..TOKENS).chain([u64::MAX]) {
+                items.extend(read_all(&mut reader, last).await);
+                assert!(items.iter().all(|(key, _)| token_of(key) <= last));
+            }
+            let needed_bytes: u64 = point.manifest.files().map(|(_, file)| file.bytes).sum();
+            assert_eq!(store.metrics.read_bytes.get() - read_before, needed_bytes);
             assert_eq!(items, Vec::from_iter(table_at(at_ms)), "at {at_ms} ms");
         }
     }
@@ -157,8 +162,8 @@ async fn token_range_is_read_across_parts_and_resumes_after_any_key() {
         for after in (0..2 * TOKENS).map(key).chain([Bytes::new()]) {
             let mut expected = table_at(point.at_ms);
             expected.retain(|key, _| *key > after && (first..=last).contains(&token_of(key)));
-            let tokens = TokenRange { first: Token(first), last: Token(last) };
-            let items = read_all(point.items_in(tokens, after.clone(), &Settings::default())).await;
+            let tokens = first..=last;
+            let items = read_all(&mut point.items(tokens.clone(), after.clone(), &Settings::default()), last).await;
             assert_eq!(items, Vec::from_iter(expected), "{tokens:?} after {after:?}");
         }
     }
@@ -176,9 +181,9 @@ async fn changes_are_read_across_chains_that_have_different_partitions() {
         let expected: Vec<_> = images.filter(|(old, new, _)| old != new).collect();
         for settings in memory_limits() {
             let mut found = Vec::new();
-            for part in 0..2 {
-                let mut reader = ChangedItemReader::new(&points, after_ms, (part, Bytes::new()), &settings);
-                while let Some(changes) = reader.next().await.unwrap() {
+            for (first, last) in [(0, 2), (3, u64::MAX)] {
+                let mut reader = ChangedItemReader::new(&points, after_ms, (first, Bytes::new()), &settings).unwrap();
+                while let Some(changes) = reader.next(last).await.unwrap() {
                     found.extend(changes.into_iter().map(|change| (change.old, change.new, change.key)));
                 }
             }
@@ -198,4 +203,14 @@ async fn loss_of_any_end_marker_is_reported_as_a_gap() {
         assert!(matches!(latest().await, (..END_MS, Some(_))), "{}", marker.key);
         store.objects.put(&marker.key, Bytes::new()).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn read_fails_without_blaming_the_archive_if_a_temporary_file_cannot_be_written() {
+    let store = Store { temporary: Arc::new(|| Err(std::io::ErrorKind::StorageFull.into())), ..new_store() };
+    let point = store.at(store_chain(&store, 0).await, END_MS).await.unwrap();
+    let mut reader = point.items(0..=u64::MAX, Bytes::new(), &memory_limits()[0]);
+    let error = reader.next(u64::MAX).await.unwrap_err();
+    assert!(matches!(error, ArchiveError::TemporaryFile(_)) && !error.is_damage() && !error.is_permanent());
+    assert!(reader.next(u64::MAX).await.is_err(), "the reader must not continue without the lost changes");
 }

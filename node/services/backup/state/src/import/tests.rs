@@ -336,3 +336,18 @@ fn replacing_a_built_partition_restarts_the_import_and_supersedes_its_worker() {
     let progress = &catalog.imports().by_id(id).expect("the import exists").progress;
     assert_eq!(*progress, Progress { number: 2, ..Progress::default() });
 }
+
+#[test]
+fn import_is_divided_only_before_its_first_checkpoint_and_then_needs_a_new_worker() {
+    let mut catalog = cluster(3);
+    let id = started(&mut catalog, import("a", "music"));
+    done(&mut catalog, ImportChange::Step(id, Step::Claim { worker: 1 }).into());
+    for (partitions, outcome) in [(12, Outcome::Done), (20, Outcome::Unchanged)] {
+        assert_eq!(done(&mut catalog, ImportChange::Divide { id, partitions, avoid: Vec::new() }.into()), outcome);
+        let import = catalog.imports().by_id(id).unwrap();
+        assert_eq!((import.worker, catalog.routing().partitions(import.table).count()), (0, 12));
+        assert!(
+            catalog.routing().partitions(import.table).all(|partition| loading::is_building(&catalog, partition.id))
+        );
+    }
+}

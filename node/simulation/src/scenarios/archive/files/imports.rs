@@ -203,6 +203,28 @@ pub(crate) fn import_loses_build(seed: u64) -> ScenarioResult {
     })
 }
 
+pub(crate) fn large_import(seed: u64) -> ScenarioResult {
+    let settings =
+        stator_backup_service::Settings { import_partition_bytes: 100, replacements_max: 1, ..super::small_settings() };
+    with_fixture(seed, settings, async |fixture| {
+        let keys: String = (0..100).map(|key| format!("{key:04}\n")).collect();
+        fixture.put_object("in/0", format!("pk\n{keys}")).await;
+        let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
+        fixture.await_job_end((Api::DescribeImport, import), json!({"ImportedItemCount": 100})).await?;
+        let table_id = |name: &str| fixture.catalog().table(name).map(|table| table.id).ok_or("the table is missing");
+        ensure_eq("partitions", fixture.catalog().routing().partitions(table_id(&name)?).count(), 6)?;
+        ensure_eq("items", fixture.read(&name).await?.len(), 100)?;
+
+        fixture.ctx.cluster.add(1.0).await?;
+        fixture.stores.inject_faults(|call| (call.key == "in/0").then_some(StoreFault::Unavailable));
+        let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
+        crate::scenarios::archive::builds::fill_builders(fixture, table_id(&name)?).await?;
+        let failed = json!({"FailureCode": "InternalServerError"});
+        let ended = fixture.await_job_end((Api::DescribeImport, import), failed).await?;
+        ensure(ended.to_string().contains("was built 2 times"), || format!("the import ended with {ended}"))
+    })
+}
+
 pub(crate) fn long_import(seed: u64) -> ScenarioResult {
     with_fixture(seed, super::small_settings(), async |fixture| {
         let bytes = fixture.fill_with_long_object().await;

@@ -1,7 +1,7 @@
 //! Drives each backup from its creation to the deletion of its manifest, and starts scheduled backups.
 
 use super::Shared;
-use crate::{ArchiveError, has_diverged};
+use crate::{ArchiveError, has_diverged, layout::measure};
 use futures::{TryStreamExt, stream};
 use stator_archive::{BackupLabel, File, Folder, Manifest};
 use stator_catalog::{
@@ -58,7 +58,8 @@ impl Backups {
                 let files = Arc::unwrap_or_clone(archive.restore_point(chain, at_ms).await?.manifest);
                 let label =
                     BackupLabel { id: backup.id.to_string(), name: backup.name.clone(), kind: backup.kind, at_ms };
-                let manifest = Manifest { table: TableDescription::clone(&backup.table), backup: Some(label), ..files };
+                let (table, sizes) = (TableDescription::clone(&backup.table), measure(archive, &backup.table).await);
+                let manifest = Manifest { table, sizes, backup: Some(label), ..files };
                 if manifest.is_continuous || backup.kind == BackupKind::System {
                     archive.break_if_damaged(chain, self.verify_files(backup.id, &manifest).await).await?;
                 }

@@ -1,7 +1,7 @@
 //! Drives each backup chain from its start to the deletion of its files.
 
 use super::Shared;
-use crate::{ArchiveError, resizes::end_in_retired};
+use crate::{ArchiveError, layout::measure, resizes::end_in_retired};
 use stator_archive::{File, Folder, Manifest, PartitionFiles};
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
@@ -181,6 +181,7 @@ impl Chains {
             backup: None,
             parts,
             successors: Vec::new(),
+            sizes: measure(archive, table).await,
         };
         archive.check_chain_writable(chain).await?;
         archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await?;

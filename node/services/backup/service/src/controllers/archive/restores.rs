@@ -55,7 +55,7 @@ impl Restores {
         store.at(store.manifest(&key).await?, restore.at_ms).await
     }
 
-    /// Writes the items of one source partition to the new table and updates `progress`.
+    /// Writes the items to the new table and updates `progress`.
     async fn load(
         &self,
         items: ItemReader,
@@ -65,7 +65,7 @@ impl Restores {
         let (node, environment) = (&self.0.node, self.0.node.environment());
         let read = stream::try_unfold(items, |mut items| async move {
             node.requests().idle(environment, IDLE_WAIT_TIMEOUT).await;
-            Ok::<_, ArchiveError>(items.next().await?.map(|rows| (rows, items)))
+            Ok::<_, ArchiveError>(items.next(u64::MAX).await?.map(|rows| (rows, items)))
         });
         let write = |rows: Vec<Row>| async move {
             let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key)).unwrap_or_default();
@@ -109,12 +109,8 @@ impl Restores {
             return self.finish_builds(description, restore).await;
         }
         let loader = Loader::start(archive.clone(), description.clone()).await?;
-        let mut progress = RestoreProgress { bytes_expected: point.base_snapshot_bytes(), ..restore.progress.clone() };
-        let first = point.part_of(&progress.after);
-        for part in first..point.manifest.parts.len() {
-            let after = if part == first { progress.after.clone() } else { Bytes::new() };
-            self.load(point.items(part, after, &archive.settings), &loader, &mut progress).await?;
-        }
+        let mut progress = RestoreProgress { bytes_expected: point.items_bytes(), ..restore.progress.clone() };
+        self.load(point.items(0..=u64::MAX, progress.after.clone(), &archive.settings), &loader, &mut progress).await?;
         let items = loader.seal().await?;
         check_count(items, progress.items)?;
         self.change(RestoreChange::Finish { table }).await?;

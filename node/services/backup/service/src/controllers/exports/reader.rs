@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_archive::{ItemChange, Row};
 use stator_backup_state::export::{Export, ExportState};
-use stator_catalog::archive::ChainId;
+use stator_catalog::{TokenRange, archive::ChainId};
 use stator_cluster::Node;
 use stator_item::TableId;
 use stator_mutants::{Mutant, is};
@@ -25,7 +25,8 @@ pub fn batches(node: &Arc<Node>, archive: &Arc<Archive>, export: &Export) -> Bat
         chains: export.chains.clone(),
         after_ms: export.request.incremental.map(|incremental| incremental.from_ms.saturating_sub(1)),
         points: Vec::new(),
-        part: usize::try_from(position.partition).unwrap_or(usize::MAX),
+        part: position.partition,
+        partitions: export.partitions,
         after: position.after.clone().filter(|_| !is(Mutant::ResumeExportAtPartition)).unwrap_or_default().into(),
         entries: None,
     };
@@ -51,8 +52,10 @@ struct ExportReader {
     after_ms: Option<u64>,
     /// The point in time to read from each backup chain, loaded on first use.
     points: Vec<RestorePoint>,
-    part: usize,
-    /// The key after which reading of the current partition starts.
+    /// The index of the current token range, and their number.
+    part: u64,
+    partitions: u64,
+    /// The key after which reading starts.
     after: Bytes,
     entries: Option<Entries>,
 }
@@ -71,18 +74,26 @@ impl ExportReader {
             .points
             .first()
             .ok_or_else(|| ArchiveError::Lost("the export does not refer to any backup chain".to_owned()))?;
-        let (after, settings) = (std::mem::take(&mut self.after), &self.archive.settings);
-        let entries = self.entries.get_or_insert_with(|| match self.after_ms {
-            None => Entries::All(Box::new(first.items(self.part, after, settings))),
-            Some(ms) => {
-                Entries::Changed(Box::new(ChangedItemReader::new(&self.points, ms, (self.part, after), settings)))
+        if self.part >= self.partitions {
+            return Err(ArchiveError::Lost(format!("the export has no partition with index {}", self.part)));
+        }
+        let tokens = TokenRange::slice(self.part, self.partitions);
+        let (start, after, settings) = (tokens.first.0, self.after.clone(), &self.archive.settings);
+        let entries = match (self.entries.take(), self.after_ms) {
+            (Some(entries), _) => entries,
+            (None, None) => Entries::All(Box::new(first.items(start..=u64::MAX, after, settings))),
+            (None, Some(ms)) => {
+                Entries::Changed(Box::new(ChangedItemReader::new(&self.points, ms, (start, after), settings)?))
             }
-        });
+        };
+        let entries = self.entries.insert(entries);
         self.node.requests().idle(self.node.environment(), IDLE_WAIT_TIMEOUT).await;
         let entry = |Row { key, item }| ItemChange { key, at_ms: first.at_ms, old: None, new: Some(item) };
         let mut read = match entries {
-            Entries::All(items) => items.next().await.map(|rows| Some(rows?.into_iter().map(entry).collect())),
-            Entries::Changed(changes) => changes.next().await,
+            Entries::All(items) => {
+                items.next(tokens.last.0).await.map(|rows| Some(rows?.into_iter().map(entry).collect()))
+            }
+            Entries::Changed(changes) => changes.next(tokens.last.0).await,
         };
         // Mark a backup chain as damaged only if the export reads from a single chain. With several chains, it is
         // unknown which one is damaged.
@@ -92,8 +103,8 @@ impl ExportReader {
         if let Some(entries) = read? {
             return Ok(Batch { entries, next: Continuation::Batch });
         }
-        (self.part, self.entries) = (self.part + 1, None);
-        let next = if self.part < first.manifest.parts.len() { Continuation::Partition } else { Continuation::End };
+        self.part += 1;
+        let next = if self.part < self.partitions { Continuation::Partition } else { Continuation::End };
         Ok(Batch { entries: Vec::new(), next })
     }
 }

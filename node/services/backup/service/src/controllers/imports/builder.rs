@@ -210,7 +210,7 @@ impl PartitionBuild {
         }
         let counts = self.replica.applied(|state| state.counts()).unwrap_or_default();
         let count = counts.into_iter().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
-        self.report(Build { is_complete: true, items: count.items, bytes: count.bytes }).await
+        self.report(Build { is_complete: true, items: count.items, bytes: count.bytes, ..Build::default() }).await
     }
 
     /// Merges as many runs at a time as fit in memory, oldest first. So the rows of a later merge replace those of an

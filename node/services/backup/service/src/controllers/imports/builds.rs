@@ -7,16 +7,16 @@ use super::{
     worker::{RequestError, StopReason, Worker},
 };
 use crate::{
-    controllers::builds::{BlockedBuilds, POLL_INTERVAL},
+    controllers::builds::{BlockedBuilds, POLL_INTERVAL, unusable_nodes},
     loader::items_once_indexed,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
 use stator_backup_state::{
     BackupCatalog,
-    import::{Failure, Import, ImportChange, Progress, Stage},
+    import::{Failure, Import, ImportChange, InputCompression, Progress, Stage},
 };
-use stator_catalog::{JobId, PartitionDescription, TableDescription, loading, voters};
+use stator_catalog::{AcceleratorView, JobId, PartitionDescription, TableDescription, loading, voters};
 use stator_environment::Service;
 use stator_item::{Key, PartitionId, TableId};
 use stator_rows::items::item_row_key;
@@ -28,6 +28,10 @@ const RUN_BATCHES: usize = 12;
 const ITEM_OVERHEAD_BYTES: usize = 100;
 /// Maximum number of partitions to which a run is sent concurrently.
 const CONCURRENT_MAX: usize = 4;
+/// Each run is divided among all partitions, so more would make tiny files. Large partitions split after the import.
+const PARTITIONS_PER_NODE_MAX: u64 = 8;
+/// The assumed size of the items in a compressed input, as a multiple of its stored size.
+const COMPRESSION_RATIO: u64 = 4;
 /// A builder may wait for its I/O budget and for compactions before it responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -194,11 +198,32 @@ pub(super) async fn replace_blocked(shared: Arc<Shared>, import: &Import) -> Sto
         if node.catalog().imports().by_id(import.id).is_none_or(|current| current.stage != Stage::Reading) {
             return StopReason::Superseded;
         }
-        if let Some(replace) = blocked.replacement(node, table, shared.archive.settings.builder_timeout) {
-            drop(node.change(ImportChange::Build(import.id, replace).into(), node.deadline(CATALOG_TIMEOUT)).await);
-            return StopReason::Superseded;
+        let replace =
+            |change| node.change(ImportChange::Build(import.id, change).into(), node.deadline(CATALOG_TIMEOUT));
+        match blocked.replacements(node, table, &shared.archive.settings) {
+            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) => {
+                join_all(Vec::from_iter(changes.into_iter().map(replace))).await;
+                return StopReason::Superseded;
+            }
+            Err(reason) => return StopReason::Failed(Failure::new(Failure::INTERNAL, &reason)),
         }
     }
+}
+
+/// Gives the table of an import that has no checkpoint yet the partitions for `input_bytes` of stored input. If it had
+/// fewer, this ends the attempt.
+pub(super) async fn divide(worker: &Worker, import: &Import, input_bytes: u64) -> Result<(), StopReason> {
+    let Shared { node, archive, .. } = &*worker.shared;
+    let (catalog, avoid) = (node.catalog(), unusable_nodes(node));
+    let expansion = if import.request.source.compression == InputCompression::None { 1 } else { COMPRESSION_RATIO };
+    let needed = input_bytes.saturating_mul(expansion).div_ceil(archive.settings.import_partition_bytes.max(1));
+    let partitions = needed.min(PARTITIONS_PER_NODE_MAX * AcceleratorView(&catalog).storage_nodes().count() as u64);
+    if import.progress.number > 0 || partitions <= catalog.routing().partitions(import.table).count() as u64 {
+        return Ok(());
+    }
+    drop(node.change(ImportChange::Divide { id: import.id, partitions, avoid }.into(), worker.deadline()).await);
+    Err(StopReason::Superseded)
 }
 
 #[cfg(test)]

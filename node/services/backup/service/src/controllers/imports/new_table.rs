@@ -3,7 +3,7 @@
 
 use super::{
     Shared,
-    builds::{RunWriter, replace_blocked},
+    builds::{RunWriter, divide, replace_blocked},
     input::{Batch, Input, Sink},
     manifest::BAD_INPUT,
     worker::{Kind, StopReason, Worker, failure_of},
@@ -59,6 +59,7 @@ pub(super) async fn attempt(shared: Arc<Shared>, id: JobId) -> Result<(), StopRe
 async fn load(worker: &mut Worker, import: &Import) -> Result<(), StopReason> {
     let (table, mut progress) = (worker.table()?, import.progress.clone());
     let mut input = Input::open(worker, &import.request.source, None, &mut progress).await?;
+    divide(worker, import, input.listed.iter().map(|object| object.bytes).sum()).await?;
     let target = match loading::builds(&worker.shared.node.catalog(), table.id).is_some() {
         true => Target::Runs(RunWriter::start(worker, import.id, table).await?),
         false => {

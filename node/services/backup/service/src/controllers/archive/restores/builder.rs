@@ -6,15 +6,15 @@
 
 use super::{IDLE_WAIT_TIMEOUT, Restores};
 use crate::{
-    ArchiveError, RestorePoint, Settings,
-    controllers::builds::{PurgedLogs, current_catalog, has_lost_build},
+    ArchiveError, ItemReader, RestorePoint, Settings,
+    controllers::builds::{POLL_INTERVAL, PurgedLogs, current_catalog, has_lost_build},
 };
 use bytes::Bytes;
 use futures::future::join;
 use parking_lot::Mutex;
 use stator_archive::Row;
 use stator_catalog::{
-    Catalog, TableDescription,
+    Catalog, PartitionDescription, TableDescription,
     archive::Restore,
     loading::{self, Build, BuildChange},
 };
@@ -24,23 +24,38 @@ use stator_commands::{
     items::IndexCount,
 };
 use stator_environment::Priority;
-use stator_item::{IndexNumber, TableId};
+use stator_item::{IndexNumber, NodeId, TableId, Token};
 use stator_jobs::{Consumer, Job, PartitionLeader};
 use stator_replica::{BulkLoad, Replica};
 use stator_rows::bulk::BulkRows;
 use std::{
     collections::BTreeMap,
+    ops::RangeInclusive,
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{MutexGuard, mpsc};
 
 /// Maximum number of batches that are read ahead. They equal one archive file, so that fetching and verifying the next
 /// file overlaps with writing.
 const READ_AHEAD_BATCHES_MAX: usize = 8;
+const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Lets a node build one partition of a table at a time, which bounds its memory. The builds share their restore point.
-type TableLock = tokio::sync::Mutex<Option<RestorePoint>>;
+/// Lets a node build one partition of a table at a time, which bounds its memory.
+type TableLock = tokio::sync::Mutex<Option<Source>>;
+
+/// What the build of one partition leaves to the next, so that adjacent partitions read their files once.
+struct Source {
+    point: RestorePoint,
+    items: ItemReader,
+    /// The tokens that `items` has not returned yet.
+    tokens: RangeInclusive<u64>,
+}
+
+/// Returns whether `node` is the builder of the unfinished partition.
+fn is_built_by(catalog: &Catalog, partition: &PartitionDescription, node: NodeId) -> bool {
+    loading::is_building(catalog, partition.id) && partition.members.iter().any(|member| member.node == node)
+}
 
 pub(in super::super) struct Builder {
     restores: Restores,
@@ -67,13 +82,17 @@ impl Builder {
         let restore = catalog.archive.restore(table.id).ok_or(Refusal::NoSuchTable)?;
         // This entry also decides the `FinishBuild` of an earlier attempt: it is applied first, or never.
         replica.ask(Seal).await?;
+        let lock = self.lock_of(table.id);
         let finished = replica.applied(|state| state.description().map(|_| state.counts())).flatten();
         let (build, bytes_expected) = match finished {
             Some(counts) => {
                 let count = counts.into_iter().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
-                (Build { is_complete: true, items: count.items, bytes: count.bytes }, restore.progress.bytes_expected)
+                (
+                    Build { is_complete: true, items: count.items, bytes: count.bytes, ..Build::default() },
+                    restore.progress.bytes_expected,
+                )
             }
-            None => self.ingest_and_finish(replica, (table, restore), catalog).await?,
+            None => self.ingest_and_finish(replica, (table, restore), &lock, catalog).await?,
         };
         self.report(replica, build, bytes_expected).await
     }
@@ -82,23 +101,51 @@ impl Builder {
         &self,
         replica: &Arc<Replica>,
         (table, restore): (&Arc<TableDescription>, &Restore),
+        lock: &TableLock,
         catalog: &Catalog,
     ) -> Result<(Build, u64), ArchiveError> {
         self.purged.purge(replica, catalog).await?;
-        let lock = self.lock_of(table.id);
-        let mut shared_point = lock.lock().await;
-        let point = match shared_point.take() {
-            Some(point) => point,
-            None => self.restores.point(restore, catalog).await?,
+        let (mut shared, tokens) = (self.wait_for_turn(replica, lock).await, replica.tokens());
+        let mut source = match shared.take() {
+            Some(source) if *source.tokens.start() == tokens.first.0 && source.tokens.contains(&tokens.last.0) => {
+                source
+            }
+            Some(source) => self.source(replica, source.point),
+            None => self.source(replica, self.restores.point(restore, catalog).await?),
         };
-        let ingested = self.ingest(replica, table, &point).await;
+        let ingested = self.ingest(replica, table, &mut source).await;
         let (build, counts) = self.restores.break_if_damaged(restore, catalog, ingested).await?;
-        let bytes_expected = shared_point.insert(point).base_snapshot_bytes();
-        drop(shared_point);
+        source.tokens = tokens.last.0.saturating_add(1)..=*source.tokens.end();
+        let bytes_expected = shared.insert(source).point.items_bytes();
+        drop(shared);
         // Count the stored rows, because `counts` only repeats the number of items that were read from the archive.
         super::check_count(replica.count_stored_items().await?.items, build.items)?;
         replica.ask(FinishBuild { table: Box::new(TableDescription::clone(table)), counts }).await?;
         Ok((Build { is_complete: true, ..build }, bytes_expected))
+    }
+
+    /// Waits while this node builds the preceding partition, and then locks the table.
+    async fn wait_for_turn<'a>(&self, replica: &Replica, lock: &'a TableLock) -> MutexGuard<'a, Option<Source>> {
+        let (node, table, first) = (&self.restores.0.node, replica.table_id(), replica.tokens().first);
+        let is_next = |catalog: &Catalog| {
+            let previous = first.0.checked_sub(1).and_then(|token| catalog.routing().partition(table, Token(token)));
+            previous.is_none_or(|previous| !is_built_by(catalog, previous, node.id()))
+        };
+        while !node.wait_for_catalog(is_next, node.deadline(TURN_TIMEOUT)).await {
+            node.environment().sleep(POLL_INTERVAL).await;
+        }
+        lock.lock().await
+    }
+
+    /// Returns a reader of the replica's tokens and of the following partitions that this node builds.
+    fn source(&self, replica: &Replica, point: RestorePoint) -> Source {
+        let (node, settings, first) =
+            (&self.restores.0.node, &self.restores.0.archive.settings, replica.tokens().first);
+        let catalog = node.catalog();
+        let following = catalog.routing().partitions(replica.table_id()).filter(|other| other.tokens.first > first);
+        let own = following.take_while(|other| is_built_by(&catalog, other, node.id())).last();
+        let tokens = first.0..=own.map_or(replica.tokens().last.0, |partition| partition.tokens.last.0);
+        Source { items: point.items(tokens.clone(), Bytes::new(), settings), point, tokens }
     }
 
     /// Ingests all rows of the replica's tokens, and returns their totals.
@@ -106,14 +153,14 @@ impl Builder {
         &self,
         replica: &Arc<Replica>,
         table: &Arc<TableDescription>,
-        point: &RestorePoint,
+        Source { point, items, .. }: &mut Source,
     ) -> Result<(Build, Vec<IndexCount>), ArchiveError> {
         let (node, archive) = (&self.restores.0.node, &self.restores.0.archive);
         let (environment, settings) = (node.environment(), &archive.settings);
-        let mut items = point.items_in(replica.tokens(), Bytes::new(), settings);
+        let (last, bytes_expected) = (replica.tokens().last.0, point.items_bytes());
         let (sender, mut batches) = mpsc::channel(READ_AHEAD_BATCHES_MAX);
         let read = async move {
-            while let Some(batch) = items.next().await? {
+            while let Some(batch) = items.next(last).await? {
                 if sender.send(batch).await.is_err() {
                     break;
                 }
@@ -132,7 +179,7 @@ impl Builder {
                 environment.throttle(bytes, Priority::Normal).await;
                 if environment.clock.elapsed() >= saved_at + settings.checkpoint_interval {
                     // The report is only for display, so losing it must not discard the files.
-                    drop(self.report(replica, writer.progress, point.base_snapshot_bytes()).await);
+                    drop(self.report(replica, writer.progress, bytes_expected).await);
                     saved_at = environment.clock.elapsed();
                 }
             }

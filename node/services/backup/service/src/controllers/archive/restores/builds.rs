@@ -58,7 +58,8 @@ impl Restores {
                 self.abort(table, restore, &ArchiveError::NotYet(STALLED)).await;
                 return Ok(None);
             }
-            if let Some(replace) = blocked.replacement(node, table, self.0.archive.settings.builder_timeout) {
+            let replacements = blocked.replacements(node, table, &self.0.archive.settings);
+            for replace in replacements.map_err(ArchiveError::Lost)? {
                 self.change_builds(table, replace).await?;
             }
             if let Some(Err(_)) = environment.timeout(POLL_INTERVAL, changes.changed()).await {

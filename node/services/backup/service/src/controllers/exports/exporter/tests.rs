@@ -18,6 +18,7 @@ fn export() -> Arc<Export> {
         key: KeySchema { hash: KeyAttribute { name: "k".into(), key_type: KeyType::Binary }, range: None },
         time_ms: 0,
         chains: Vec::new(),
+        partitions: 1,
         state: ExportState::Data(ExportPosition::default()),
         files: Vec::new(),
         items: 0,
