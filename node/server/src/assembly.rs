@@ -273,8 +273,8 @@ fn start_services(
     let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
     stator_cluster::balance::set_probe(node, crate::resources::probe((!is_disk_shared).then(|| data.clone())));
     let settings = node_settings.all_settings();
-    let (disk, split_bytes) = ((data.as_path(), opened.rows.clone() as _), settings.jobs.balancer.split_bytes);
-    let archive = node_settings.stores.open(node, disk, split_bytes, node_settings.time_scale(), &mut opened.registry);
+    let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
+    let archive = node_settings.stores.open(node, data, opened.rows.clone(), split_bytes, scale, &mut opened.registry);
     let (jsonata, for_jobs) = (Arc::new(Evaluators::new(&mut opened.registry)), functions.for_jobs());
     let workflows =
         stator_assembly::start(node, network.clone(), &settings, for_jobs, jsonata, &archive, &mut opened.registry);

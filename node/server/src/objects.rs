@@ -102,7 +102,8 @@ impl ObjectStores {
     pub fn open(
         &self,
         node: &Arc<Node>,
-        (data, rows): (&Path, Arc<dyn Rows>),
+        data: &Path,
+        rows: Arc<dyn Rows>,
         split_bytes: u64,
         scale: TimeScale,
         registry: &mut Registry,

@@ -2,8 +2,8 @@
 //!
 //! Archived data is organised in *chains*. A chain is a base snapshot of a table's items plus all later changes, so it
 //! can restore the table to any time between the chain's start and end. A backup refers to one point in time of a
-//! chain. Point-in-time recovery uses a sequence of overlapping chains. A chain is deleted as a whole once it is no
-//! longer needed.
+//! chain. Point-in-time recovery uses one chain whose start follows the recovery period, or a sequence of overlapping
+//! chains. A chain is deleted once it is no longer needed.
 
 mod backup;
 mod chain;
@@ -15,7 +15,7 @@ mod schedule;
 mod tests;
 
 pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, LAST_BACKUP_ATTEMPTS_MAX, PointInTime};
-pub use chain::{Chain, ChainChange, ChainId, ChainState, RECOVERED, WrappedKey};
+pub use chain::{Chain, ChainChange, ChainId, ChainState, Compaction, RECOVERED, WrappedKey};
 pub use change::{ArchiveChange, ArchiveRefusal};
 pub(crate) use change::{break_chains_after_recovery, reconcile};
 pub use clocks::{
@@ -149,7 +149,8 @@ impl Inventory {
         self.recovery_days.contains_key(&table) && self.window(table).is_empty()
     }
 
-    fn period_from_ms(&self, table: TableId, now_ms: u64) -> Option<u64> {
+    /// Returns the start of the table's recovery period in milliseconds since 1970, if recovery is enabled.
+    pub fn period_from_ms(&self, table: TableId, now_ms: u64) -> Option<u64> {
         let days = *self.recovery_days.get(&table)?;
         Some(now_ms.saturating_sub(self.time_scale.shorten_ms(u64::from(days) * DAY_MS)))
     }
@@ -214,4 +215,16 @@ pub fn chains_needed_for_time_reads(catalog: &Catalog, now_ms: u64) -> BTreeSet<
     let for_restores = inventory.running_restores().filter_map(|restore| restore.source.chain());
     let for_exports = catalog.chains_in_use().map(|(chain, _)| chain);
     for_recovery.chain(for_restores).chain(for_exports).collect()
+}
+
+/// Returns the earliest time of the backup chain that the recovery period, a restore, an export or an unfinished backup
+/// needs at `now_ms`, or the chain's start if that is later.
+pub fn needed_from_ms(catalog: &Catalog, chain: &Chain, now_ms: u64) -> u64 {
+    let inventory = &*catalog.archive;
+    let restored = inventory.running_restores().filter_map(|restore| Some((restore.source.chain()?, restore.at_ms)));
+    let read = restored.chain(catalog.chains_in_use()).filter(|(id, _)| *id == chain.id).map(|(_, at_ms)| at_ms);
+    let unfinished = inventory.backups_of(chain.id).filter(|backup| backup.state == BackupState::Creating);
+    let backed_up = unfinished.filter_map(|backup| Some(backup.point_in_time?.at_ms));
+    let period_from_ms = inventory.period_from_ms(chain.table, now_ms).unwrap_or(0);
+    read.chain(backed_up).fold(period_from_ms, u64::min).max(chain.from_ms)
 }

@@ -61,8 +61,8 @@ pub trait Section: Data + Default + Record {
     /// caused the event. Not called while the service's state is empty.
     fn on_event(_catalog: &mut Catalog, _event: Event<'_>) {}
 
-    /// Returns the backup chains that this service still needs, each with the latest point in time that the service
-    /// reads from it, in milliseconds since 1970.
+    /// Returns the backup chains that this service still needs, with the earliest and the latest point in time that
+    /// it reads from each, in milliseconds since 1970.
     fn chains_in_use(&self) -> Vec<(ChainId, u64)> {
         Vec::new()
     }

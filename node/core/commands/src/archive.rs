@@ -197,7 +197,7 @@ pub struct LogProgress {
     pub latest_ms: u64,
     /// Number of stored segment files.
     pub segments: u64,
-    /// Total size of the stored changes in bytes, before compression.
+    /// Approximate size of the stored changes that have not expired, in bytes before compression.
     pub bytes: u64,
 }
 

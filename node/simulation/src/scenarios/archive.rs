@@ -11,7 +11,7 @@ mod segments;
 pub(super) mod stored_files;
 
 pub(super) use chains::{
-    chain_end_during_outage, quota, restore_at_roll_over, retention, roll_over, scheduled_backups,
+    chain_end_during_outage, compaction, quota, restore_at_roll_over, retention, roll_over, scheduled_backups,
 };
 pub(super) use files::{crash_during_bulk_puts, crash_during_export, crash_during_import, failing_bucket};
 pub(super) use segments::{chain_started_twice, forks, full_segment, segments, unknown_backup};

@@ -258,6 +258,8 @@ scenarios! {
     UNKNOWN_BACKUP = "unknown-backup", archive::unknown_backup;
     /// Time advances by three times the retention period of point-in-time recovery.
     RETENTION = "retention", archive::retention;
+    /// One backup chain outlives its recovery period many times.
+    ARCHIVE_COMPACTION = "archive-compaction", archive::compaction;
     /// Scheduled backups run through an object store outage and a node crash.
     SCHEDULED_BACKUPS = "scheduled-backups", archive::scheduled_backups;
     /// The node that runs an export crashes, at a later step in each round, while the table is written. Each export is

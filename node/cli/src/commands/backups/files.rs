@@ -4,7 +4,7 @@ use super::key_label;
 use crate::{args::backups::Files, commands::meter::Meter, output};
 use serde_json::json;
 use stator_admin_common::{Size, text};
-use stator_archive::{FileError, Keyring, layout::CLAIM};
+use stator_archive::{FileError, Keyring, Manifest, layout::CLAIM};
 use stator_backup_service::{
     ArchiveError, Restorable, Store,
     admin::{ambiguous_history_message, kind_name},
@@ -199,7 +199,17 @@ struct ArchiveVerifier {
 impl ArchiveVerifier {
     /// Verifies all files of a manifest. Returns the error of the first corrupt file.
     async fn verify(&mut self, key: &str) -> Result<(), ArchiveError> {
-        let Some(Restorable { manifest, .. }) = self.store.restorable(key).await? else { return Ok(()) };
+        loop {
+            let Some(Restorable { manifest, .. }) = self.store.restorable(key).await? else { return Ok(()) };
+            let outcome = self.verify_files(&manifest).await;
+            match self.store.unless_compacted(&manifest, outcome).await {
+                Err(ArchiveError::NotYet(_)) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn verify_files(&mut self, manifest: &Manifest) -> Result<(), ArchiveError> {
         let chain_key = match self.store.chain_key(manifest.key.as_ref(), &manifest.folder().data()) {
             Err(ArchiveError::File { error: FileError::NoKey(_), .. }) if self.store.keys.key_id().is_none() => None,
             chain_key => Some(chain_key?),

@@ -78,6 +78,22 @@ pub struct Chain {
     pub failure: Option<String>,
     /// Whether the partitions have been notified that they no longer need to retain changes for this backup chain.
     pub is_released: bool,
+    /// How far the backup chain's files have been compacted.
+    pub compaction: Compaction,
+}
+
+/// The progress of the compactions that merge a backup chain's segments and fold the expired ones into its base
+/// snapshot. Times are in milliseconds since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Compaction {
+    /// The time of the last complete compaction, or 0.
+    pub done_ms: u64,
+    /// The segments with an earlier resolved timestamp have been merged.
+    pub merged_ms: u64,
+    /// The number of the latest base manifest that a compaction was allowed to write, or 0.
+    pub generation: u64,
+    /// Whether only the files of the chain's backups are kept, because it has left the recovery period.
+    pub is_expired: bool,
 }
 
 impl Chain {
@@ -149,6 +165,27 @@ pub enum ChainChange {
         /// The message to store in [`Chain::failure`].
         reason: String,
     },
+    /// Allows one compaction to write the next base manifest, unless the times before `from_ms` are still needed.
+    NewBase {
+        /// The number of the manifest. It must follow [`Compaction::generation`].
+        generation: u64,
+        /// The earliest time that the manifest can restore, in milliseconds since 1970.
+        from_ms: u64,
+        /// The time by the retention clock.
+        now_ms: u64,
+    },
+    /// Removes an ended backup chain from point-in-time recovery, unless a time in it is still needed at `now_ms`.
+    Expire {
+        /// The time by the retention clock.
+        now_ms: u64,
+    },
+    /// Records a complete compaction.
+    Compacted {
+        /// See [`Compaction::done_ms`].
+        done_ms: u64,
+        /// See [`Compaction::merged_ms`].
+        merged_ms: u64,
+    },
 }
 
 impl Inventory {
@@ -167,13 +204,14 @@ impl Inventory {
             needs_rollover: false,
             failure: None,
             is_released: false,
+            compaction: Compaction::default(),
         };
         self.chains.insert((table.id, id), Arc::new(chain));
         id
     }
 
-    /// Applies a state transition to a backup chain. `is_needed` is true if the data that a [`ChainChange::End`] or
-    /// [`ChainChange::Drop`] would discard is still needed.
+    /// Applies a state transition to a backup chain. `is_needed` is true if the change would discard data that is
+    /// still needed.
     pub(super) fn change_chain(
         &mut self,
         (table, id): (TableId, ChainId),
@@ -215,6 +253,17 @@ impl Inventory {
                 if !is_needed =>
             {
                 (chain.state, chain.is_continuous) = (ChainState::Dropped { since_ms: now_ms }, false);
+            }
+            (ChainChange::NewBase { generation, from_ms, .. }, ChainState::Open | ChainState::Ended { .. })
+                if generation == chain.compaction.generation + 1 && chain.failure.is_none() && !is_needed =>
+            {
+                (chain.compaction.generation, chain.from_ms) = (generation, chain.from_ms.max(from_ms));
+            }
+            (ChainChange::Expire { .. }, ChainState::Ended { .. }) if chain.failure.is_none() && !is_needed => {
+                (chain.compaction.is_expired, chain.is_continuous) = (true, false);
+            }
+            (ChainChange::Compacted { done_ms, merged_ms }, ChainState::Open | ChainState::Ended { .. }) => {
+                (chain.compaction.done_ms, chain.compaction.merged_ms) = (done_ms, merged_ms);
             }
             (ChainChange::Released, ChainState::Ended { .. } | ChainState::Dropped { .. }) => chain.is_released = true,
             (ChainChange::Forget, ChainState::Dropped { .. }) if chain.is_released => {

@@ -3,7 +3,7 @@
 
 use super::{
     BackupChange, BackupKind, BackupState, ChainChange, ChainId, ClockChange, Inventory, RestoreChange, Schedule,
-    clocks, is_backup_due, needed_chains,
+    chains_needed_for_time_reads, clocks, is_backup_due, needed_chains, needed_from_ms,
 };
 use crate::{
     Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, TimeScale,
@@ -219,6 +219,11 @@ fn change_chain(catalog: &mut Catalog, key @ (_, id): (TableId, ChainId), change
             let is_needed = needed_chains(catalog, now_ms).contains(&id);
             (is_needed, ChainChange::Drop { now_ms: retained_from_ms(catalog, now_ms) })
         }
+        ChainChange::NewBase { from_ms, now_ms, .. } => {
+            let needed_ms = catalog.archive.chains.get(&key).map(|chain| needed_from_ms(catalog, chain, now_ms));
+            (needed_ms < Some(from_ms), change)
+        }
+        ChainChange::Expire { now_ms } => (chains_needed_for_time_reads(catalog, now_ms).contains(&id), change),
         _ => (false, change),
     };
     let at = Stamp { now_ms: retained_from_ms(catalog, at.now_ms) };

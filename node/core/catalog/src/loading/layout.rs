@@ -42,8 +42,8 @@ pub(super) fn grow(catalog: &mut Catalog, table: TableId, count: u64, avoid: &[N
     is_too_small
 }
 
-/// Returns the number of each partition's builder. A builder gets adjacent partitions, and reads their files once. There
-/// are fewer than `nodes` builders if that many would read too much twice.
+/// Returns the number of each partition's builder. A builder gets adjacent partitions, and reads their files once.
+/// There are fewer than `nodes` builders if that many would read too much twice.
 pub(super) fn builders(partitions: &[Arc<PartitionDescription>], shared: &[SharedFiles], nodes: usize) -> Vec<usize> {
     let builder = |position: usize, builders: usize| position * builders / partitions.len();
     let reread_permille = |builders: usize| -> u64 {

@@ -5,6 +5,7 @@
 //! stator-lease.json                                        lists the processes that may write
 //! manifests/TABLE/CHAIN/chain.json                         written when the base snapshot is complete
 //! manifests/TABLE/CHAIN/backup-ID.json                     written after a listing has shown all the backup's files
+//! manifests/TABLE/CHAIN/base-GENERATION.json               written by a compaction; replaces the base in chain.json
 //! data/TABLE/CHAIN/PARTITION/copy-SHA256                   a file of the base snapshot
 //! data/TABLE/CHAIN/PARTITION/log-AFTER-UP_TO-RESOLVED-SHA256
 //! data/TABLE/CHAIN/retired-PARTITION-...                   empty; ends a partition's log and names its successors
@@ -28,6 +29,11 @@ pub const CLAIM: &str = "stator-archive.json";
 pub const LEASE: &str = "stator-lease.json";
 /// The key prefix of all manifests.
 pub const MANIFESTS: &str = "manifests/";
+
+/// Returns whether `key` is that of a base manifest, which a compaction has written.
+pub fn is_base_manifest(key: &str) -> bool {
+    key.starts_with(MANIFESTS) && key.rsplit('/').next().is_some_and(|name| name.starts_with("base-"))
+}
 
 /// Builds the object keys of one backup chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +59,16 @@ impl Folder {
     /// Returns the key of a backup's manifest, or of the chain's own manifest if `backup` is `None`.
     pub fn manifest(&self, backup: Option<JobId>) -> String {
         self.manifests() + &backup.map_or("chain.json".to_owned(), |backup| format!("backup-{backup}.json"))
+    }
+
+    /// Returns the key prefix of the backup chain's base manifests.
+    pub fn base_manifest_prefix(&self) -> String {
+        self.manifests() + "base-"
+    }
+
+    /// Returns the key of a base manifest. Later generations sort after earlier ones.
+    pub fn base_manifest(&self, generation: u64) -> String {
+        format!("{}{generation:010}.json", self.base_manifest_prefix())
     }
 
     /// Returns the key prefix of all the backup chain's files other than manifests.

@@ -1,10 +1,11 @@
 //! Follows a backup chain through partition splits and merges.
 //!
-//! Only the partitions that existed when the chain started have a base snapshot. A split or merge retires its sources,
-//! and their successors continue the change log. Each source leaves a [`LogEnd`] marker that names them. So the changes
-//! of an item are in the logs of all partitions whose range contains it, in ascending order of partition id.
+//! Only the partitions that existed at the chain's earliest time have a base snapshot. A split or merge retires its
+//! sources, and their successors continue the change log. Each source leaves a [`LogEnd`] marker that names them. So
+//! the changes of an item are in the logs of all partitions whose range contains it, in ascending order of partition
+//! id.
 
-use crate::{Manifest, Segment, manifest::select_segments};
+use crate::{Manifest, Segment, compaction::covered, manifest::select_segments};
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
 use std::{collections::BTreeMap, ops::RangeInclusive};
@@ -107,9 +108,13 @@ impl Log {
     fn new(range: PartitionRange, after: SequenceNumber, mut listed: Vec<Segment>, ends: &[&LogEnd]) -> Log {
         let count = listed.len();
         listed.retain(|segment| ends.iter().all(|end| end.admits(segment)));
+        let has_foreign_segment = listed.len() < count;
+        // Never select a segment that a compaction may delete. Empty ones are not read, and only give their time.
+        let covered = covered(&listed, after);
+        listed.retain(|segment| segment.after == segment.up_to || !covered.contains(segment));
         listed.sort();
         let is_complete = |end: &&LogEnd| select_segments(&listed, (after, end.up_to), 0).1.is_some();
-        let has_wrong_end = listed.len() < count || ends.len() > 1 || !ends.iter().all(is_complete);
+        let has_wrong_end = has_foreign_segment || ends.len() > 1 || !ends.iter().all(is_complete);
         Log { range, after, listed, selected: Vec::new(), resolved_ms: 0, has_wrong_end }
     }
 
@@ -123,6 +128,16 @@ impl Log {
     fn has_gap(&self) -> bool {
         self.has_wrong_end || self.listed.iter().any(|segment| segment.resolved_ms > self.resolved_ms)
     }
+}
+
+/// Returns the successors and the sources of each split or merge. Partition ids only increase, so each comes after
+/// those that created its sources.
+pub(crate) fn resizes(ends: &[LogEnd]) -> BTreeMap<&[PartitionRange], Vec<&LogEnd>> {
+    let mut resizes: BTreeMap<&[PartitionRange], Vec<&LogEnd>> = BTreeMap::new();
+    for end in ends {
+        resizes.entry(&end.successors).or_default().push(end);
+    }
+    resizes
 }
 
 /// Returns the tokens of the ranges if they are adjacent and do not overlap.
@@ -159,10 +174,8 @@ impl Manifest {
         at_ms: u64,
     ) -> Result<Coverage, u64> {
         let mut ends_of: BTreeMap<u64, Vec<&LogEnd>> = BTreeMap::new();
-        let mut resizes: BTreeMap<&[PartitionRange], Vec<&LogEnd>> = BTreeMap::new();
         for end in ends {
             ends_of.entry(end.partition).or_default().push(end);
-            resizes.entry(&end.successors).or_default().push(end);
         }
         let mut new_log = |range: PartitionRange, after| {
             let ends = ends_of.remove(&range.partition).unwrap_or_default();
@@ -172,13 +185,14 @@ impl Manifest {
         let (mut open, mut ended) = (BTreeMap::new(), BTreeMap::new());
         for (part, (range, _)) in self.parts.iter().zip(self.logs()) {
             let mut log = new_log(range, part.after);
-            if !log.select(part.replay_up_to(), at_ms) || log.resolved_ms < self.from_ms {
+            // After a compaction, only the successors of a retired partition may reach the chain's start.
+            let is_continued = self.generation > 0 && ends.iter().any(|end| end.partition == part.partition);
+            if !log.select(part.replay_up_to(), at_ms) || log.resolved_ms < self.from_ms && !is_continued {
                 return Err(part.partition);
             }
             open.insert(part.partition, log);
         }
-        // Partition ids only increase, so each resize comes after those that created its sources.
-        for (successors, sources) in resizes {
+        for (successors, sources) in resizes(ends) {
             if open.values().all(|log| log.resolved_ms >= at_ms) {
                 break;
             }

@@ -31,7 +31,7 @@ pub struct Manifest {
     /// The backup that this manifest describes. `None` if the manifest describes the backup chain itself, in which case
     /// it lists no log segments.
     pub backup: Option<BackupLabel>,
-    /// The files of each partition that existed when the backup chain started, ordered by key hash range.
+    /// The files of each partition that has a base snapshot, ordered by key hash range.
     pub parts: Vec<PartitionFiles>,
     /// The log segments of the partitions that splits and merges have created since, ordered by partition ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -39,6 +39,13 @@ pub struct Manifest {
     /// The table's sizes when the manifest was written. Manifests of earlier builds have none.
     #[serde(default, skip_serializing_if = "TableSizes::is_empty")]
     pub sizes: TableSizes,
+    /// The number of the base manifest from which `from_ms` and `parts` come, or 0 if the chain has none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The approximate sizes of a table and its global indexes, from which a restore chooses their partitions.

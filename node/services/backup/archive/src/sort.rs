@@ -186,15 +186,15 @@ impl Sorter {
         Ok(())
     }
 
-    /// Returns whether the ended logs have a change whose key is `wanted`. If so, the smallest key must be too.
-    pub fn has(&self, wanted: impl Fn(&[u8]) -> bool) -> bool {
-        self.merge.first_key().is_some_and(wanted)
+    /// Returns whether the ended logs have a change whose key matches. If one does, the smallest must too.
+    pub fn has(&self, matches: impl Fn(&[u8]) -> bool) -> bool {
+        self.merge.first_key().is_some_and(matches)
     }
 
-    /// Removes combined changes in key order while their keys are `wanted`, until they reach `bytes_max`.
-    pub fn take(&mut self, wanted: impl Fn(&[u8]) -> bool, bytes_max: usize) -> io::Result<Vec<ItemChange>> {
+    /// Removes combined changes in key order while their keys match, until they reach `bytes_max`.
+    pub fn take(&mut self, matches: impl Fn(&[u8]) -> bool, bytes_max: usize) -> io::Result<Vec<ItemChange>> {
         let (mut changes, mut bytes) = (Vec::new(), 0);
-        while (changes.is_empty() || bytes < bytes_max) && self.has(&wanted) {
+        while (changes.is_empty() || bytes < bytes_max) && self.has(&matches) {
             changes.extend(self.merge.pop(self.mode, &self.key)?.inspect(|change| bytes += change.bytes()));
         }
         self.merge_bytes = self.merge.heads.values().map(|(_, run)| run.memory_bytes).sum();

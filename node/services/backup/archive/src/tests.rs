@@ -117,8 +117,8 @@ proptest! {
         let (log, _) = history(&writes);
         let keyring = Keyring::new(&[Zeroizing::new([7; 32])]);
         let key = keyring.data_key(keyring.new_key(|bytes| bytes.fill(3)).as_ref()).unwrap().filter(|_| is_encrypted);
-        let sealed =
-            SealedFile::compressed(|out| encode_changes(&log, out), "label", key.as_ref().map(|key| (key, [1; NONCE_BYTES])));
+        let with_nonce = key.as_ref().map(|key| (key, [1; NONCE_BYTES]));
+        let sealed = SealedFile::compressed(|out| encode_changes(&log, out), "label", with_nonce);
         let file = File::from(&sealed.file);
         prop_assert_eq!(file.open(&sealed.bytes, "label", key.as_ref()).and_then(decode_changes), Ok(log));
         prop_assert_eq!(file.open(&sealed.bytes, "another", key.as_ref()).is_err(), is_encrypted);

@@ -1,7 +1,10 @@
 //! Finds the restorable backups and times from the archive's files alone, for disaster recovery without a cluster.
 
 use crate::{ArchiveError, Store};
-use stator_archive::{Coverage, FileError, Folder, Manifest, layout::MANIFESTS};
+use stator_archive::{
+    Coverage, FileError, Folder, Manifest,
+    layout::{MANIFESTS, is_base_manifest},
+};
 use stator_catalog::archive::ChainId;
 use std::collections::BTreeSet;
 
@@ -31,7 +34,13 @@ impl Store {
     /// Lists the object keys of the backup manifests of one table or of all tables, sorted by table and then by time.
     pub async fn manifests(&self, table: Option<&str>) -> Result<Vec<String>, ArchiveError> {
         let prefix = table.map_or(MANIFESTS.to_owned(), |table| format!("{MANIFESTS}{table}/"));
-        Ok(self.list(&prefix).await?.into_iter().map(|object| object.key).collect())
+        Ok(self
+            .list(&prefix)
+            .await?
+            .into_iter()
+            .map(|object| object.key)
+            .filter(|key| !is_base_manifest(key))
+            .collect())
     }
 
     /// Returns the times that the manifest at `key` can restore, or `None` for a backup chain that serves only

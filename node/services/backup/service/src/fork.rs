@@ -11,11 +11,12 @@
 
 use crate::{
     Archive, ArchiveError, ChainKey,
+    compaction::latest_generation,
     histories::mark_diverged,
     resizes::{ask_routed, has_other_end, log_end, unfinished_logs},
 };
 use futures::future::{try_join, try_join_all};
-use stator_archive::{Folder, ItemChange, LogEnd, Segment};
+use stator_archive::{Folder, ItemChange, LogEnd, Segment, layout::is_base_manifest};
 use stator_catalog::{
     Catalog,
     archive::{BackupState, Chain, ChainChange, ChainId, Inventory, RECOVERED},
@@ -158,7 +159,7 @@ impl Archive {
     /// Returns whether an expired backup chain's files must be kept because another copy of the cluster (a clone, or
     /// this cluster before a rollback) may need them.
     pub async fn is_chain_shared(&self, catalog: &Catalog, chain: &Chain) -> Result<bool, ArchiveError> {
-        if is_shared(&catalog.archive, chain) {
+        if is_shared(&catalog.archive, chain) || has_other_base(self, chain).await? {
             return Ok(true);
         }
         if chain.failure.is_none() {
@@ -173,7 +174,8 @@ impl Archive {
         let own = catalog.archive.backups_of(chain.id).filter(|backup| !matches!(backup.state, BackupState::Failed(_)));
         let backups = own.map(|backup| Some(backup.id));
         let known: BTreeSet<String> = backups.chain([None]).map(|backup| folder.manifest(backup)).collect();
-        Ok(self.store.list(&folder.manifests()).await?.iter().any(|manifest| !known.contains(&manifest.key)))
+        let listed = self.store.list(&folder.manifests()).await?;
+        Ok(listed.iter().any(|manifest| !known.contains(&manifest.key) && !is_base_manifest(&manifest.key)))
     }
 
     /// Fails if the files of a broken backup chain may contain changes that this cluster did not make.
@@ -222,13 +224,25 @@ async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, Arch
 /// it would make the other cluster's files unreadable.
 async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
     if chain.has_base_snapshot() {
-        return Ok(false);
+        return has_other_base(archive, chain).await;
     }
     match archive.store.manifest(&Folder::from(chain).manifest(None)).await {
         Ok(manifest) => Ok((manifest.from_ms, &manifest.key) != (chain.from_ms, &chain.key)),
         Err(error) if error.is_damage() => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Returns whether a compaction that this cluster does not know has changed the backup chain. It may have deleted the
+/// segments that would show the other history.
+async fn has_other_base(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
+    let generation = latest_generation(&archive.store, &Folder::from(chain)).await?;
+    if generation <= chain.compaction.generation {
+        return Ok(false);
+    }
+    let catalog = archive.tables.fresh(archive.deadline()).await;
+    let catalog = catalog.ok_or(ArchiveError::NotYet("the catalog has no leader"))?;
+    Ok(catalog.archive.chain(chain.table, chain.id).is_none_or(|known| known.compaction.generation < generation))
 }
 
 /// Marks a backup chain as broken because both this cluster and a clone of it wrote to the chain. Also writes a marker
@@ -453,6 +467,7 @@ mod tests {
             needs_rollover: false,
             failure: failure.map(str::to_owned),
             is_released: true,
+            compaction: Default::default(),
         };
         let chains: Vec<Chain> = (1..).zip(chains).map(chain).collect();
         let mut inventory = Inventory::default();

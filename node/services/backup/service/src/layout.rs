@@ -10,7 +10,8 @@ use stator_catalog::{
 use stator_commands::items::Count;
 use stator_item::{IndexNumber, TableId};
 
-/// A restored table or index gets a partition for each this many bytes, so that none must split as soon as it is ACTIVE.
+/// A restored table or index gets a partition for each this many bytes, so that none must split as soon as it is
+/// ACTIVE.
 const PARTITION_BYTES: u64 = 512 << 20;
 
 /// Returns the partitions for a restore from `manifest`, which must list its segments.

@@ -12,6 +12,7 @@
 pub mod admin;
 mod archive;
 mod claim;
+mod compaction;
 mod comparison;
 mod consumer;
 mod controllers;
@@ -32,8 +33,11 @@ mod rollback;
 mod settings;
 mod skew;
 mod store;
+#[cfg(test)]
+mod testing;
 
 pub use archive::{Archive, ArchiveDeps, ArchiveOpener};
+pub use compaction::unused_files;
 pub use comparison::Comparison;
 pub use controllers::{exports, imports::ErrorLog};
 pub use discovery::{Restorable, RestoreTarget};

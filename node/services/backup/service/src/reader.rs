@@ -3,6 +3,8 @@
 
 mod changes;
 
+pub(crate) use changes::fetch_segments;
+
 use crate::{ArchiveError, Settings, Store, store::ChainKey};
 use bytes::Bytes;
 use changes::SortedChanges;
@@ -18,7 +20,7 @@ use std::{
 #[derive(Clone)]
 pub struct RestorePoint {
     store: Store,
-    key: ChainKey,
+    pub(crate) key: ChainKey,
     pub manifest: Arc<Manifest>,
     /// The point in time, in milliseconds since 1970.
     pub at_ms: u64,
@@ -66,7 +68,8 @@ impl RestorePoint {
                 if !keys.keys().any(|key| range.tokens().contains(&token_of(key))) {
                     break;
                 }
-                for change in self.store.changes((&folder, range.partition), segment, &self.key).await? {
+                let changes = self.store.changes((&folder, range.partition), segment, &self.key).await;
+                for change in self.unless_compacted(changes).await? {
                     if change.at_ms > after_ms {
                         keys.remove(&change.key);
                     }
@@ -80,12 +83,17 @@ impl RestorePoint {
     async fn rows(&self, part: &PartitionFiles, number: usize) -> Result<Option<Vec<Row>>, ArchiveError> {
         let Some(file) = part.base_files.get(number) else { return Ok(None) };
         let label = self.manifest.folder().base_snapshot_prefix(part.partition);
-        self.store.read_file((label, file), &self.key, decode_rows).await.map(Some)
+        self.unless_compacted(self.store.read_file((label, file), &self.key, decode_rows).await).await.map(Some)
+    }
+
+    /// See [`Store::unless_compacted`].
+    async fn unless_compacted<T>(&self, outcome: Result<T, ArchiveError>) -> Result<T, ArchiveError> {
+        self.store.unless_compacted(&self.manifest, outcome).await
     }
 }
 
 /// Returns the partition key hash with which an item's key starts, or 0 for the empty key.
-fn token_of(key: &[u8]) -> u64 {
+pub(crate) fn token_of(key: &[u8]) -> u64 {
     key.first_chunk().map_or(0, |token| u64::from_be_bytes(*token))
 }
 
@@ -117,8 +125,8 @@ impl ItemReader {
     pub async fn next(&mut self, last: u64) -> Result<Option<Vec<Row>>, ArchiveError> {
         let (mut batch, mut bytes, mut has_all_changes) = (Vec::new(), 0, false);
         while batch.is_empty() || bytes < self.batch_bytes {
-            let is_wanted = |part: &PartitionFiles| part.token <= last;
-            if self.rows.is_empty() && self.point.manifest.parts.get(self.part).is_some_and(is_wanted) {
+            let is_in_range = |part: &PartitionFiles| part.token <= last;
+            if self.rows.is_empty() && self.point.manifest.parts.get(self.part).is_some_and(is_in_range) {
                 if !batch.is_empty() {
                     break;
                 }
@@ -189,7 +197,7 @@ impl ChangedItemReader {
     /// points are read from the files of the later one.
     ///
     /// # Errors
-    /// [`ArchiveError::Lost`] if `points` is empty, or its first chain does not reach back to `after_ms`.
+    /// [`ArchiveError::Lost`] if `points` is empty, or a chain starts after the changes to be read from it.
     pub fn new(
         points: &[RestorePoint],
         after_ms: u64,
@@ -197,7 +205,8 @@ impl ChangedItemReader {
         settings: &Settings,
     ) -> Result<ChangedItemReader, ArchiveError> {
         let starts = std::iter::once(after_ms).chain(points.iter().map(|point| point.at_ms));
-        if points.first().is_none_or(|first| after_ms.saturating_add(1) < first.manifest.from_ms) {
+        let lacks_changes = |(point, ms): (&RestorePoint, u64)| ms.saturating_add(1) < point.manifest.from_ms;
+        if points.is_empty() || points.iter().zip(starts.clone()).any(lacks_changes) {
             return Err(ArchiveError::Lost("the archive no longer has the start of the requested period".to_owned()));
         }
         let chains = points.iter().zip(starts).map(|(point, ms)| (point.clone(), FoldMode::Between(ms, point.at_ms)));

@@ -1,6 +1,6 @@
 //! Continues backup chains across partition splits and merges (`docs/design/archive.md`, "Splits and merges").
 
-use crate::{Archive, ArchiveError, Store, fork::mark_fork};
+use crate::{Archive, ArchiveError, Store, compaction::update_base, fork::mark_fork};
 use futures::future::{join_all, try_join, try_join_all};
 use stator_archive::{Coverage, Folder, LogEnd, Manifest, PartitionRange};
 use stator_catalog::{Catalog, PartitionDescription, archive::Chain, resize::Resizes};
@@ -167,6 +167,21 @@ impl Store {
         manifest: &mut Manifest,
         at_ms: u64,
     ) -> Result<Result<Coverage, u64>, ArchiveError> {
+        loop {
+            let at_ms = if manifest.generation > 0 { at_ms.max(manifest.from_ms) } else { at_ms };
+            let coverage = self.select_listed_segments(manifest, at_ms).await?;
+            // A compaction may have deleted files during the listings.
+            if coverage.is_ok_and(|coverage| coverage.reached_ms >= at_ms) || !update_base(self, manifest).await? {
+                return Ok(coverage);
+            }
+        }
+    }
+
+    async fn select_listed_segments(
+        &self,
+        manifest: &mut Manifest,
+        at_ms: u64,
+    ) -> Result<Result<Coverage, u64>, ArchiveError> {
         let folder = manifest.folder();
         let ends = self.log_ends(&folder).await?;
         let successors = ends.iter().flat_map(|end| &end.successors).map(|range| range.partition);
@@ -182,7 +197,7 @@ impl Store {
         {
             // A successor stores its first segment after the markers of its predecessors. So if no marker leads to a
             // partition's files, one is lost, unless it was written during these listings.
-            let mut unreachable = self.partitions_in(&folder).await?;
+            let mut unreachable = &self.partitions_in(&folder).await? - &manifest.expired_partitions(&ends);
             manifest.logs().for_each(|(range, _)| _ = unreachable.remove(&range.partition));
             if !unreachable.is_empty() && self.log_ends(&folder).await? == ends {
                 *gap = unreachable.first().copied();

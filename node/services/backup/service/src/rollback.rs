@@ -6,6 +6,7 @@
 
 use crate::{
     Archive, ArchiveError, Lease,
+    compaction::latest_generation,
     resizes::{ask_routed, unfinished_logs},
 };
 use stator_archive::{Folder, select_segments};
@@ -83,8 +84,13 @@ async fn start_check(archive: &Archive) -> Result<RollbackCheck, ArchiveError> {
 async fn check_chain(archive: &Archive, id: (TableId, ChainId)) -> Result<(), ArchiveError> {
     let chain = archive.tables.catalog().archive.chains.get(&id).filter(|chain| chain.is_active()).cloned();
     let Some(chain) = chain else { return Ok(()) };
+    let folder = Folder::from(&*chain);
+    let generation = latest_generation(&archive.store, &folder).await?;
     if has_all_files(archive, &chain).await? {
         return Ok(());
+    }
+    if latest_generation(&archive.store, &folder).await? != generation {
+        return Err(ArchiveError::NotYet("the backup chain was compacted during the check"));
     }
     // If the chain has ended meanwhile, its retired partitions may have stopped uploading, and its files may have been
     // deleted. Both happen only after the live partitions have released it.
@@ -111,10 +117,16 @@ async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, Archive
         live.iter().map(|(one, status)| (one, &**status)).chain(retired.iter().map(|(one, log)| (one, &log.status)));
     let cursors: Vec<(&PartitionDescription, &ChainCursor)> =
         statuses.filter_map(|(partition, status)| Some((&**partition, status.chains.get(&chain.id)?))).collect();
+    let manifest = match archive.store.manifest(&folder.manifest(None)).await {
+        Err(error) if error.is_damage() => None,
+        manifest => Some(manifest?),
+    };
     for (partition, ChainCursor { after, log, .. }) in &cursors {
+        let mut parts = manifest.iter().flat_map(|manifest| &manifest.parts);
+        let after = parts.find(|part| part.partition == partition.id.0).map_or(*after, |part| part.after);
         let mut listed = archive.store.segments(&folder, partition.id.0, None).await?;
         listed.sort();
-        let (_, resolved_ms) = select_segments(&listed, (*after, log.up_to), log.resolved_ms);
+        let (_, resolved_ms) = select_segments(&listed, (after, log.up_to), log.resolved_ms);
         // A successor without segments has inherited its resolved timestamp.
         if log.segments > 0 && resolved_ms < Some(log.resolved_ms) {
             return Ok(false);
@@ -123,10 +135,7 @@ async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, Archive
     if !chain.has_base_snapshot() {
         return Ok(true);
     }
-    let mut manifest = match archive.store.manifest(&folder.manifest(None)).await {
-        Err(error) if error.is_damage() => return Ok(false),
-        manifest => manifest?,
-    };
+    let Some(mut manifest) = manifest else { return Ok(false) };
     if archive.store.select_segments(&mut manifest, u64::MAX).await?.is_err() {
         return Ok(false);
     }

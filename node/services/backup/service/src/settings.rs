@@ -20,15 +20,16 @@ pub struct Settings {
     /// Maximum bytes of unarchived changes that a partition retains for a backup chain. Beyond that, the chain is
     /// marked as broken, so that writes can continue.
     pub unstored_bytes_max: u64,
-    /// Point-in-time recovery starts a new backup chain when a table's log segments are larger in total than the table
-    /// itself, provided that one partition's segments exceed this many bytes.
+    /// Point-in-time recovery starts a new backup chain when a table's changes within the recovery period are larger
+    /// than the table itself, provided that one partition's changes exceed this many bytes.
     pub chain_bytes_min: u64,
     /// Minimum age of a backup chain before it is replaced because of its size.
     pub chain_age_min: Duration,
-    /// Point-in-time recovery starts a new backup chain when a partition has more than this many log segments.
+    /// Point-in-time recovery starts a new backup chain when a partition has uploaded more than this many log segments,
+    /// unless the chain was compacted within the last three intervals.
     pub chain_segments_max: u64,
-    /// Point-in-time recovery starts a new backup chain when a log segment is uploaded to a chain older than this.
-    pub chain_age_max: Duration,
+    /// How often a backup chain's small segments are merged, and its expired changes are looked for.
+    pub compaction_interval: Duration,
     /// How long the files of a dropped backup chain are kept before they are deleted.
     pub deletion_delay: Duration,
     /// Upper bound on how long a wall-clock jump must persist, counted in uptime, before backups and backup chains
@@ -59,7 +60,7 @@ impl Default for Settings {
             chain_bytes_min: 64 << 20,
             chain_age_min: Duration::from_secs(3_600),
             chain_segments_max: 5_000,
-            chain_age_max: Duration::from_secs(24 * 3_600),
+            compaction_interval: Duration::from_secs(24 * 3_600),
             deletion_delay: Duration::from_secs(3_600),
             clock_jump_wait_max: Duration::from_secs(24 * 3_600),
             stall_timeout: Duration::from_secs(3_600),

@@ -1,7 +1,7 @@
 //! Reads and writes the files of an archive. Every file that is read is verified against the length and hash that it
 //! was written with.
 
-use crate::{ArchiveError, RestorePoint, metrics::Metrics};
+use crate::{ArchiveError, RestorePoint, compaction::update_base, metrics::Metrics};
 use bytes::Bytes;
 use stator_archive::{
     DataKey, File, FileError, Folder, ItemChange, Keyring, Manifest, NONCE_BYTES, SealedFile, Segment, TemporaryFiles,
@@ -98,7 +98,16 @@ impl Store {
         self.read_file((folder.segment(partition, segment.span()), &segment.file), key, decode_changes).await
     }
 
+    /// Reads a manifest. That of a backup chain gets the base snapshot of the chain's latest compaction.
     pub async fn manifest(&self, key: &str) -> Result<Manifest, ArchiveError> {
+        let mut manifest = self.stored_manifest(key).await?;
+        if manifest.is_continuous && manifest.backup.is_none() {
+            update_base(self, &mut manifest).await?;
+        }
+        Ok(manifest)
+    }
+
+    pub(crate) async fn stored_manifest(&self, key: &str) -> Result<Manifest, ArchiveError> {
         Manifest::decode(&self.get(key).await?).map_err(|error| unreadable(key, error))
     }
 
@@ -113,22 +122,16 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the latest point in time that can be restored from the manifest, together with the log segments needed
-    /// to restore it.
-    pub async fn latest(&self, manifest: Manifest) -> Result<RestorePoint, ArchiveError> {
-        match &manifest.backup {
-            Some(backup) => RestorePoint::new(self, backup.at_ms, manifest),
-            None => self.with_segments(manifest, u64::MAX).await,
-        }
-    }
-
     /// Returns the files needed to restore the table to `at_ms`. Fails unless they fully cover that time.
     pub async fn at(&self, manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
-        let from_ms = manifest.from_ms;
         let point = match &manifest.backup {
             Some(backup) => RestorePoint::new(self, backup.at_ms, manifest)?,
             None => self.with_segments(manifest, at_ms).await?,
         };
+        let from_ms = point.manifest.from_ms;
+        if at_ms < from_ms && point.manifest.generation > 0 {
+            return Err(ArchiveError::Lost("that time has left the table's recovery period".to_owned()));
+        }
         if at_ms < from_ms || point.at_ms != at_ms {
             let reason =
                 format!("the files cover the times from {from_ms} to {} (ms since 1970), but not {at_ms}", point.at_ms);
@@ -139,7 +142,7 @@ impl Store {
 
     /// Returns the files needed to restore the table to `at_ms`, or to the latest earlier time that all partitions have
     /// archived.
-    async fn with_segments(&self, mut manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
+    pub(crate) async fn with_segments(&self, mut manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
         let (reached_ms, _) = self.add_segments(&mut manifest, at_ms).await?;
         RestorePoint::new(self, reached_ms, manifest)
     }

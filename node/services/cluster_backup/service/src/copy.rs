@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use stator_admin_common::{CATALOG_TIMEOUT, change_catalog};
 use stator_archive::{
     File, FileError, Folder, Manifest,
-    layout::{CLAIM, LEASE, MANIFESTS},
+    layout::{CLAIM, LEASE, MANIFESTS, is_base_manifest},
 };
-use stator_backup_service::{Archive, ArchiveError, DIVERGED_MARKERS, Store};
+use stator_backup_service::{Archive, ArchiveError, DIVERGED_MARKERS, Store, unused_files};
 use stator_catalog::{Catalog, JobId};
 use stator_cluster::Node;
 use stator_cluster_backup_state::{
@@ -244,8 +244,22 @@ impl Pass<'_> {
     /// Copies the files that the target lacks. A damaged file is skipped, and fails the pass at its end.
     pub async fn copy(&self, started_ms: u64) -> Result<(), ArchiveError> {
         check_target(self.source, self.target).await?;
+        let mut manifests = list(self.source, &[MANIFESTS]).await?;
+        for _ in 0..LISTINGS_MAX {
+            let copied = self.copy_listed(manifests.clone()).await;
+            // A compaction may have replaced listed files by others. It writes a base manifest before it deletes any.
+            let before = std::mem::replace(&mut manifests, list(self.source, &[MANIFESTS]).await?);
+            if manifests.keys().all(|key| !is_base_manifest(key) || before.contains_key(key)) {
+                let last_files = last_files(&copied?);
+                return write_marker(self.target, &Marker { copied_ms: started_ms, last_files }).await;
+            }
+        }
+        Err(ArchiveError::NotYet("backup chains are being compacted"))
+    }
+
+    /// Copies the `listed` manifests and all other files, and returns the files that the target has then.
+    async fn copy_listed(&self, mut listed: Listing) -> Result<Listing, ArchiveError> {
         // List each kind of file before the kinds that it refers to, because they were written before it.
-        let mut listed = list(self.source, &[MANIFESTS]).await?;
         listed.extend(self.list_data().await?);
         listed.extend(list(self.source, &[DIVERGED_MARKERS, SNAPSHOTS, CODE, SCHEDULES]).await?);
         let mut copied = list(self.target, &[MANIFESTS, DATA, DIVERGED_MARKERS, SNAPSHOTS, CODE, SCHEDULES]).await?;
@@ -260,10 +274,7 @@ impl Pass<'_> {
                 other => other?,
             }
         }
-        match damage {
-            Some(error) => Err(error),
-            None => write_marker(self.target, &Marker { copied_ms: started_ms, last_files: last_files(&copied) }).await,
-        }
+        damage.map_or(Ok(copied), Err)
     }
 
     /// Lists the data files. A listing is not atomic, and may have the end marker of a partition's log without its last
@@ -286,7 +297,13 @@ impl Pass<'_> {
         let Some(stored) = get_optional(self.source, key).await? else { return Ok(()) };
         let (name, bytes) = (key.to_owned(), stored.clone());
         let needed = files::blocking(self.environment, key, move || verify(&name, &bytes)).await?;
-        let lacking = needed.into_iter().find(|needed| !copied.contains_key(needed));
+        // A base manifest replaces the files that its chain's own manifest lists, and sorts just before that.
+        let previous = copied.range(..key.to_owned()).next_back().map(|(other, _)| other);
+        let is_replaced = key
+            .strip_suffix("chain.json")
+            .zip(previous)
+            .is_some_and(|(folder, previous)| previous.starts_with(folder) && is_base_manifest(previous));
+        let lacking = needed.into_iter().find(|needed| !is_replaced && !copied.contains_key(needed));
         if let Some(lacking) = lacking {
             return match get_optional(self.source, key).await? {
                 Some(_) => Err(unreadable(key, damaged(format!("it needs {lacking}, which is missing or damaged")))),
@@ -329,6 +346,15 @@ impl Pass<'_> {
             let expired = expired_keys(&copied, &in_source, catalog);
             self.remove_from_marker(&expired).await?;
             for key in expired {
+                self.target.objects.delete(&key).await?;
+            }
+        }
+        let compacted: Vec<_> = catalog.archive.kept_chains().filter(|chain| chain.compaction.done_ms > 0).collect();
+        for chain in compacted {
+            let mut unused = unused_files(self.target, &Folder::from(&**chain), chain.compaction.is_expired).await?;
+            unused.retain(|key| !in_source.contains_key(key));
+            self.remove_from_marker(&unused).await?;
+            for key in unused {
                 self.target.objects.delete(&key).await?;
             }
         }

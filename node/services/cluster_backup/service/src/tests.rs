@@ -69,6 +69,7 @@ impl Fixture {
             from_ms: 1,
             backup: None,
             sizes: Default::default(),
+            generation: 0,
             parts: vec![part],
             successors: Vec::new(),
         };
@@ -234,4 +235,27 @@ async fn plan_reports_schedules_as_missing_before_their_first_scan() {
     put_snapshot_with(&fixture, ScheduleFiles { is_pending: true, ..ScheduleFiles::default() }).await;
     let plan = Plan::new(&fixture.source, &Environment::system(), None).await.expect("the archive has a snapshot");
     assert!(plan.missing[0].starts_with("any schedules"));
+}
+
+#[tokio::test]
+async fn copy_follows_a_compaction_and_deletes_only_the_files_that_it_has_replaced() {
+    let mut fixture = Fixture::new().await;
+    fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
+    let mut manifest = fixture.source.manifest(&fixture.manifest_key).await.expect("the manifest is intact");
+    let (folder, sealed) = (manifest.folder(), SealedFile::new(|out| out.extend([0; 8]), "", None));
+    (manifest.generation, manifest.parts[0].base_files) = (1, vec![File::from(&sealed.file)]);
+    let new_key = manifest.files().map(|(key, _)| key).next().expect("the manifest has a file");
+    put(&fixture.source, &new_key, sealed.bytes).await;
+    put(&fixture.source, &folder.base_manifest(1), manifest.encode()).await;
+    fixture.source.delete_all(&fixture.data_key).await.expect("the deletion succeeds");
+    for chain in std::sync::Arc::make_mut(&mut fixture.catalog.archive).chains.values_mut() {
+        std::sync::Arc::make_mut(chain).compaction.done_ms = 1;
+    }
+    for is_lost in [false, false, true] {
+        if is_lost {
+            fixture.source.delete_all(&new_key).await.expect("the deletion succeeds");
+        }
+        fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
+        assert_eq!(keys(&fixture.target, "data/").await, [new_key.clone()].into());
+    }
 }

@@ -1,8 +1,11 @@
 //! Scenarios in which point-in-time recovery moves from one backup chain (a base snapshot and the changes after it) to
 //! the next.
 
-use super::fixture::{
-    ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_custom_fixture, with_fixture,
+use super::{
+    fixture::{
+        ArchiveFixture, Items, KEYS, StepResult, ensure, ensure_eq, small_settings, with_custom_fixture, with_fixture,
+    },
+    resizes::{QUARTER, merge, split},
 };
 use crate::{
     archive::FELL_BEHIND,
@@ -156,12 +159,19 @@ async fn check_early_end_is_refused(fixture: &ArchiveFixture<'_>, at_ms: u64) ->
     ensure(!is_early, || format!("the chain is {state:?}, although a restore needs it until {at_ms}"))
 }
 
+/// Makes point-in-time recovery start another backup chain.
+pub(super) async fn request_rollover(fixture: &ArchiveFixture<'_>) -> StepResult {
+    let node = fixture.ctx.cluster.node(fixture.controller().await?).ok_or("the catalog leader is down")?;
+    let chain = fixture.chains().pop().ok_or("the table has no backup chain")?;
+    let change = ArchiveChange::Chain(chain.table, chain.id, ChainChange::RequestRollover);
+    node.change(change.into(), node.deadline(LONG_TIMEOUT)).await.map(drop).map_err(|error| error.to_string())
+}
+
 /// Several days pass, with a point-in-time recovery period of one day. A backup chain must be kept exactly as long as
 /// the recovery period or a backup needs it.
 pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
     const LATER_MS: u64 = DAY_MS * 3 / 4;
-    let (chain_age_max, clock_jump_wait_max) = (Duration::from_secs(3_600), Duration::from_secs(2));
-    with_fixture(seed, Settings { chain_age_max, clock_jump_wait_max, ..small_settings() }, async |fixture| {
+    with_fixture(seed, Settings { clock_jump_wait_max: Duration::from_secs(2), ..small_settings() }, async |fixture| {
         let specification = json!({"PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": 1});
         let body = json!({"TableName": ScenarioContext::TABLE, "PointInTimeRecoverySpecification": specification});
         fixture.ctx.ask(TABLE_NODES[0], Api::UpdateContinuousBackups, body, Duration::from_secs(10)).await;
@@ -172,6 +182,7 @@ pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
             fixture.restart_all(LATER_MS as i64).await?;
             fixture.write(KEYS / 2).await?;
             states.push(fixture.items.clone());
+            request_rollover(fixture).await?;
             // After a restart, the nodes first wait until their previous processes' lease on the backup archive
             // expires.
             sleep(Duration::from_secs(12)).await;
@@ -188,6 +199,48 @@ pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
         fixture.check_restore(&backup, &states[0]).await?;
         fixture.call(BackupCall::Delete { arn }).await?;
         fixture.wait_until("the end of the first chain", |fixture| fixture.chains()[0].id != first).await
+    })
+}
+
+/// A week passes, with a recovery period of one day, while the table is written, splits and merges. One backup chain
+/// must cover the period without reading the table again, and must keep older files only for a backup.
+pub(in crate::scenarios) fn compaction(seed: u64) -> ScenarioResult {
+    let (clock_jump_wait_max, file_bytes) = (Duration::from_secs(2), 2_000);
+    with_fixture(seed, Settings { clock_jump_wait_max, file_bytes, ..small_settings() }, async |fixture| {
+        let specification = json!({"PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": 1});
+        let body = json!({"TableName": ScenarioContext::TABLE, "PointInTimeRecoverySpecification": specification});
+        fixture.ctx.ask(TABLE_NODES[0], Api::UpdateContinuousBackups, body, Duration::from_secs(10)).await;
+        let (arn, _) = fixture.backup(BackupCall::Create).await?;
+        let (backup, backed_up) = (fixture.wait_available(&arn).await?, fixture.items.clone());
+        let files = |fixture: &ArchiveFixture<'_>| Vec::from_iter(fixture.stores.archive.contents().into_keys());
+        let (first, mut first_files) = (fixture.chains()[0].id, Vec::new());
+        for day in 1..=7 {
+            fixture.write(KEYS / 2).await?;
+            match day {
+                2 => split(fixture, 0).await?,
+                3 => merge(fixture, QUARTER).await?,
+                5 => fixture.call(BackupCall::Delete { arn: arn.clone() }).await.map(drop)?,
+                _ => {}
+            }
+            fixture.write(KEYS / 2).await?;
+            sleep(Duration::from_secs(3)).await;
+            if day == 1 {
+                first_files = files(fixture).into_iter().filter(|key| key.starts_with("data/")).collect();
+            }
+            let (expected, compacted_ms) = (fixture.items.clone(), fixture.chains()[0].compaction.done_ms);
+            fixture.restart_all((DAY_MS + 60_000) as i64).await?;
+            fixture.write(2).await?;
+            fixture.wait_until("a compaction", |fixture| fixture.chains()[0].compaction.done_ms > compacted_ms).await?;
+            fixture.check_restore(&RestoreSource::Time(fixture.window().await?.0 + 20_000), &expected).await?;
+            if day == 4 {
+                fixture.check_restore(&backup, &backed_up).await?;
+            }
+        }
+        fixture.check_restore(&RestoreSource::Latest, &fixture.items).await?;
+        ensure_eq("chains", Vec::from_iter(fixture.chains().iter().map(|chain| chain.id)), vec![first])?;
+        let left = files(fixture);
+        let is_clean = left.iter().all(|key| !first_files.contains(key) && !key.contains("/retired-"));
+        ensure(is_clean && left.len() < 30, || format!("expired files are left: {left:?}"))
     })
 }
 

@@ -216,3 +216,38 @@ fn new_backup_reuses_an_active_backup_chain_and_prefers_one_with_a_base_snapshot
         "backups of other chains must not prevent this chain from ending"
     );
 }
+
+#[test]
+fn new_base_needs_the_next_generation_and_keeps_the_times_that_are_needed() {
+    let mut fixture = Fixture::new();
+    fixture.set_recovery_days(Some(2));
+    let (started_ms, chain) = (fixture.now_ms, fixture.open_latest_chain());
+    fixture.now_ms += DAY_MS;
+    let Ok(Outcome::Table(copy)) = fixture.restore(RestoreSource::Chain(fixture.table, chain), "copy") else {
+        panic!("the restore should start")
+    };
+    fixture.now_ms += 4 * DAY_MS;
+    let now_ms = fixture.now_ms;
+    let new_base =
+        |generation, days: u64| ChainChange::NewBase { generation, from_ms: started_ms + days * DAY_MS, now_ms };
+    assert!(!fixture.chain(chain, new_base(1, 2)), "the restore needs the first day");
+    assert!(!fixture.chain(chain, new_base(2, 1)) && fixture.chain(chain, new_base(1, 1)));
+    fixture.step(ArchiveChange::Restore(RestoreChange::Finish { table: copy.id })).unwrap();
+    assert!(!fixture.chain(chain, new_base(1, 3)), "another compaction has used that generation");
+    assert!(!fixture.chain(chain, new_base(2, 4)) && fixture.chain(chain, new_base(2, 3)));
+    fixture.set_recovery_days(Some(35));
+    assert_eq!(fixture.earliest_ms(), Some(started_ms + 3 * DAY_MS));
+}
+
+#[test]
+fn ended_backup_chain_expires_only_after_the_recovery_period_and_does_not_return_to_it() {
+    let mut fixture = Fixture::new();
+    let (old_ms, until_ms) = (fixture.now_ms - DAY_MS, fixture.now_ms);
+    let old = fixture.put(old_ms, Ended { until_ms }, |_| {}).id;
+    fixture.put(until_ms, Open, |_| {});
+    fixture.set_recovery_days(Some(1));
+    assert!(!fixture.chain(old, ChainChange::Expire { now_ms: until_ms + DAY_MS }));
+    assert!(fixture.chain(old, ChainChange::Expire { now_ms: until_ms + DAY_MS + 1 }));
+    fixture.set_recovery_days(Some(35));
+    assert_eq!(fixture.earliest_ms(), Some(until_ms));
+}

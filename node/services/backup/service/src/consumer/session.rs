@@ -257,7 +257,7 @@ impl<'a> Session<'a> {
             let stored =
                 Segment { after: from.up_to, up_to: to.up_to, resolved_ms: to.resolved_ms, file: File::from(&file) };
             self.archive.check_upload(&self.chain, partition, from, &stored).await?;
-            (to.segments, to.bytes) = (from.segments + 1, from.bytes + bytes);
+            (to.segments, to.bytes) = (from.segments + 1, self.unexpired_bytes(&from, to.resolved_ms) + bytes);
             self.leader.ask(MoveChain::Log { chain: self.chain.id, from, to }).await?;
             if is_last {
                 return self.check_growth(&to, progress).await;
@@ -266,18 +266,27 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Requests a new backup chain if this one is too large or too old, because a restore must read all of a chain's
-    /// change log segments.
+    /// Estimates how many of the stored bytes are still within the recovery period at `resolved_ms`. Under a steady
+    /// load, this exponential decay converges to the true number.
+    fn unexpired_bytes(&self, log: &LogProgress, resolved_ms: u64) -> u64 {
+        let period_from_ms = self.archiver.node.catalog().archive.period_from_ms(self.chain.table, resolved_ms);
+        let period_ms = period_from_ms.map_or(u64::MAX, |from_ms| (resolved_ms - from_ms).max(1));
+        let passed_ms = resolved_ms.saturating_sub(log.resolved_ms.max(self.chain.from_ms)).min(period_ms);
+        log.bytes - (u128::from(log.bytes) * u128::from(passed_ms) / u128::from(period_ms)) as u64
+    }
+
+    /// Requests a new backup chain if this one has too many changes or files, because a restore must read all of them.
     async fn check_growth(&self, log: &LogProgress, progress: &ArchiveProgress) -> Result<(), ArchiveError> {
         let settings = &self.archive.settings;
         let age = Duration::from_millis(log.latest_ms.saturating_sub(self.chain.from_ms));
-        let known = self.archiver.node.catalog().archive.chain(self.chain.table, self.chain.id).cloned();
-        if !known.is_some_and(|chain| chain.is_continuous && chain.has_base_snapshot() && !chain.needs_rollover) {
-            return Ok(());
-        }
+        let catalog = self.archiver.node.catalog();
+        let known = catalog.archive.chain(self.chain.table, self.chain.id);
+        let known = known.filter(|chain| chain.is_continuous && chain.has_base_snapshot() && !chain.needs_rollover);
+        let Some(compacted_ms) = known.map(|chain| chain.compaction.done_ms) else { return Ok(()) };
+        let uncompacted = Duration::from_millis(catalog.archive_clocks.retention.now_ms.saturating_sub(compacted_ms));
+        let is_compacted = compacted_ms > 0 && uncompacted <= 3 * settings.compaction_interval;
         let is_large_here = log.bytes > progress.items_bytes.max(settings.chain_bytes_min);
-        let needs_rollover = log.segments > settings.chain_segments_max
-            || age > settings.chain_age_max
+        let needs_rollover = (log.segments > settings.chain_segments_max && !is_compacted)
             || (is_large_here && age >= settings.chain_age_min && self.has_outgrown_table().await?);
         if needs_rollover { self.change(ChainChange::RequestRollover).await } else { Ok(()) }
     }

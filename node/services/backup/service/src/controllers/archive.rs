@@ -3,6 +3,7 @@
 
 mod backups;
 mod chains;
+mod compactions;
 mod lease;
 mod metrics;
 mod restores;
@@ -32,6 +33,8 @@ struct Shared {
     retention_seen: Mutex<(RetentionClock, Duration)>,
     /// Limits concurrent file reads across all backups, which bounds their total memory use.
     read_permits: Semaphore,
+    /// Held for one attempt, so that a chain whose compaction keeps failing does not block the others.
+    compaction_permits: Semaphore,
     metrics: Metrics,
 }
 
@@ -51,6 +54,7 @@ pub(crate) fn start(jobs: &Jobs, archive: &Arc<Archive>, registry: &mut Registry
         age,
         retention_seen: Mutex::default(),
         read_permits: Semaphore::new(backups::CONCURRENT_READS_MAX),
+        compaction_permits: Semaphore::new(compactions::CONCURRENT_COMPACTIONS_MAX),
         metrics,
     });
     node.run("archive lease", lease::run(shared.clone()));
@@ -58,6 +62,7 @@ pub(crate) fn start(jobs: &Jobs, archive: &Arc<Archive>, registry: &mut Registry
     jobs.run_controller(skews::Skews(shared.clone()));
     jobs.run_controller(retention::Retention(shared.clone()));
     jobs.run_controller(chains::Chains(shared.clone()));
+    jobs.run_controller(compactions::Compactions(shared.clone()));
     jobs.run_controller(backups::Backups(shared.clone()));
     jobs.run_controller(backups::Schedules(shared.clone()));
     jobs.run_consumer(restores::Builder::new(restores::Restores(shared.clone())));

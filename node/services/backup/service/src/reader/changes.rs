@@ -1,12 +1,15 @@
 //! Reads the changes in the logs of backup chains in key order, folded into one for each item.
 //!
-//! A partition's log is sorted only when the reader reaches its first token. So the temporary files hold the logs of one
-//! partition and its predecessors, not those of the whole table.
+//! A partition's log is sorted only when the reader reaches its first token. So the temporary files hold the logs of
+//! one partition and its predecessors, not those of the whole table.
 
 use super::{RestorePoint, token_of};
-use crate::{ArchiveError, Settings, Store};
+use crate::{ArchiveError, Settings, Store, store::FetchedFile};
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use stator_archive::{FoldMode, ItemChange, PartitionRange, Segment, Sorter, decode_changes};
 use stator_environment::Priority;
 use std::{cmp::Reverse, io};
@@ -59,10 +62,10 @@ impl SortedChanges {
     pub async fn next(&mut self, last: u64) -> Result<Vec<ItemChange>, ArchiveError> {
         loop {
             let unsorted = self.pending.last().map(|log| log.range.first_token);
-            let wanted = move |key: &[u8]| token_of(key) <= last && unsorted.is_none_or(|first| token_of(key) < first);
-            if self.sorter.as_ref().is_none_or(|sorter| sorter.has(wanted)) {
+            let matches = move |key: &[u8]| token_of(key) <= last && unsorted.is_none_or(|first| token_of(key) < first);
+            if self.sorter.as_ref().is_none_or(|sorter| sorter.has(matches)) {
                 let batch_bytes = self.batch_bytes;
-                return self.with_sorter(move |sorter| sorter.take(wanted, batch_bytes).map_err(disk_failed)).await;
+                return self.with_sorter(move |sorter| sorter.take(matches, batch_bytes).map_err(disk_failed)).await;
             }
             match self.pending.pop_if(|log| log.range.first_token <= last) {
                 Some(log) => self.sort(log).await?,
@@ -72,20 +75,13 @@ impl SortedChanges {
     }
 
     async fn sort(&mut self, Log { point, mode, range, segments, rank }: Log) -> Result<(), ArchiveError> {
-        let largest_bytes = segments.iter().map(|segment| segment.file.bytes).fold(1, u64::max);
-        let concurrency = (self.file_bytes.saturating_mul(4) / largest_bytes).clamp(2, CONCURRENT_READS_MAX);
-        let (store, folder) = (self.store.clone(), point.manifest.folder());
-        let fetch = move |segment: Segment| {
-            let (store, label) = (store.clone(), folder.segment(range.partition, segment.span()));
-            async move { store.fetch(label, segment.file).await }
-        };
-        let mut files = stream::iter(segments).map(fetch).buffered(concurrency as usize).boxed();
-        while let Some(file) = files.try_next().await? {
+        let mut files = fetch_segments(&point, range.partition, segments, self.file_bytes);
+        while let Some(file) = point.unless_compacted(files.try_next().await).await? {
             let (key, after, last) = (point.key.clone(), self.after.clone(), self.last);
             let add = move |sorter: &mut Sorter| {
                 let changes = file.open(&key, decode_changes)?;
-                let mut wanted = changes.iter().filter(|change| change.key > after && token_of(&change.key) <= last);
-                wanted.try_for_each(|change| sorter.add(change, mode)).map_err(disk_failed)
+                let mut requested = changes.iter().filter(|change| change.key > after && token_of(&change.key) <= last);
+                requested.try_for_each(|change| sorter.add(change, mode)).map_err(disk_failed)
             };
             self.with_sorter(add).await?;
         }
@@ -107,6 +103,23 @@ impl SortedChanges {
         }
         Ok(result)
     }
+}
+
+/// Fetches segments of one partition's log, several at a time, and returns them in order.
+pub(crate) fn fetch_segments(
+    point: &RestorePoint,
+    partition: u64,
+    segments: Vec<Segment>,
+    file_bytes: u64,
+) -> BoxStream<'static, Result<FetchedFile, ArchiveError>> {
+    let largest_bytes = segments.iter().map(|segment| segment.file.bytes).fold(1, u64::max);
+    let concurrency = (file_bytes.saturating_mul(4) / largest_bytes).clamp(2, CONCURRENT_READS_MAX);
+    let (store, folder) = (point.store.clone(), point.manifest.folder());
+    let fetch = move |segment: Segment| {
+        let (store, label) = (store.clone(), folder.segment(partition, segment.span()));
+        async move { store.fetch(label, segment.file).await }
+    };
+    stream::iter(segments).map(fetch).buffered(concurrency as usize).boxed()
 }
 
 fn disk_failed(error: io::Error) -> ArchiveError {

@@ -1,128 +1,7 @@
 //! Reads chains whose partitions split and merge, and compares the results with a model of the table.
 
 use super::*;
-use stator_archive::{File, Folder, Keyring, LogEnd, PartitionRange, encode_changes, encode_rows};
-use stator_catalog::archive::ChainId;
-use stator_changelog::SequenceNumber;
-use stator_environment::Environment;
-use stator_objects::MemoryObjects;
-
-/// The table has two items for each of the tokens below this one.
-const TOKENS: u64 = 8;
-/// The time in milliseconds between two layouts of the table. There is one write in each millisecond.
-const PERIOD_MS: u64 = 20;
-/// The first token of each partition, period by period. Each step is one split or one merge.
-const LAYOUTS: [&[u64]; 6] = [&[0, 4], &[0, 2, 4], &[0, 2], &[0, 2, 5], &[0, 5], &[0, 1, 5]];
-const END_MS: u64 = LAYOUTS.len() as u64 * PERIOD_MS;
-
-fn key(number: u64) -> Bytes {
-    [&(number / 2).to_be_bytes()[..], &[number as u8]].concat().into()
-}
-
-/// Returns the key and the new value of the write at `at_ms`. Some keys are written rarely, and one never.
-fn write(at_ms: u64) -> (Bytes, Option<Bytes>) {
-    let number = (at_ms * at_ms / 7 + at_ms * 3) % (2 * TOKENS - 1);
-    (key(number), (!at_ms.is_multiple_of(5)).then(|| at_ms.to_string().into()))
-}
-
-fn table_at(at_ms: u64) -> BTreeMap<Bytes, Bytes> {
-    let mut table: BTreeMap<Bytes, Bytes> = (3..2 * TOKENS).map(|number| (key(number), "initial".into())).collect();
-    for (key, new) in (1..=at_ms).map(write) {
-        table.remove(&key);
-        table.extend(new.map(|new| (key, new)));
-    }
-    table
-}
-
-/// Stores a chain that starts at the beginning of `first_period`, and returns its manifest.
-async fn store_chain(store: &Store, first_period: usize) -> Manifest {
-    let template = Manifest::decode(include_bytes!("../../../archive/src/lineage/manifest-1.json")).unwrap();
-    let (chain, from_ms) = (ChainId(first_period as u64), first_period as u64 * PERIOD_MS);
-    let mut manifest = Manifest { chain, key: None, from_ms, parts: Vec::new(), ..template };
-    let (folder, mut last_id) = (manifest.folder(), 0);
-    let mut live: Vec<(PartitionRange, SequenceNumber)> = Vec::new();
-    for (period, layout) in LAYOUTS.iter().enumerate().skip(first_period) {
-        let start_ms = period as u64 * PERIOD_MS;
-        let last_tokens = layout[1..].iter().map(|token| token - 1).chain([u64::MAX]);
-        let ranges: Vec<_> = layout.iter().zip(last_tokens).map(|(first, last)| *first..=last).collect();
-        let sources: Vec<_> = live.extract_if(.., |(range, _)| !ranges.contains(&range.tokens())).collect();
-        let mut successors = Vec::new();
-        for tokens in ranges.iter().filter(|tokens| live.iter().all(|(range, _)| range.tokens() != **tokens)) {
-            last_id += 1;
-            successors.push(PartitionRange {
-                partition: last_id,
-                first_token: *tokens.start(),
-                last_token: *tokens.end(),
-            });
-        }
-        for (range, up_to) in &sources {
-            let end = LogEnd {
-                partition: range.partition,
-                up_to: *up_to,
-                barrier_ms: start_ms,
-                successors: successors.clone(),
-            };
-            store.objects.put(&(folder.log_end_prefix() + &end.name()), Bytes::new()).await.unwrap();
-        }
-        let after = sources.iter().map(|(_, up_to)| *up_to).max().unwrap_or_default();
-        live.extend(successors.iter().map(|range| (*range, after)));
-        for (range, up_to) in &mut live {
-            if period == first_period {
-                manifest.parts.push(store_base_snapshot(store, &folder, *range, from_ms).await);
-            }
-            store_segment(store, &folder, (*range, &mut *up_to), start_ms, start_ms + PERIOD_MS / 2).await;
-            store_segment(store, &folder, (*range, &mut *up_to), start_ms + PERIOD_MS / 2, start_ms + PERIOD_MS).await;
-        }
-    }
-    manifest
-}
-
-async fn store_base_snapshot(store: &Store, folder: &Folder, range: PartitionRange, at_ms: u64) -> PartitionFiles {
-    let items = table_at(at_ms).into_iter().filter(|(key, _)| range.tokens().contains(&token_of(key)));
-    let (rows, mut base_files): (Vec<Row>, _) = (items.map(|(key, item)| Row { key, item }).collect(), Vec::new());
-    for rows in rows.chunks(3).map(<[Row]>::to_vec) {
-        let label = folder.base_snapshot_prefix(range.partition);
-        base_files.push(File::from(&store.write_file(label, None, move |out| encode_rows(&rows, out)).await.unwrap()));
-    }
-    let (partition, token, after) = (range.partition, range.first_token, SequenceNumber(0));
-    PartitionFiles { partition, token, after, copied_at: after, base_files, segments: Vec::new() }
-}
-
-/// Stores the partition's changes after `after_ms` and up to `up_to_ms`, and advances its last change record.
-async fn store_segment(
-    store: &Store,
-    folder: &Folder,
-    (range, last): (PartitionRange, &mut SequenceNumber),
-    after_ms: u64,
-    up_to_ms: u64,
-) {
-    let change = |at_ms| {
-        let (key, new) = write(at_ms);
-        ItemChange { old: table_at(at_ms - 1).remove(&key), key, at_ms, new }
-    };
-    let changes: Vec<_> =
-        (after_ms + 1..=up_to_ms).map(change).filter(|one| range.tokens().contains(&token_of(&one.key))).collect();
-    let after = std::mem::replace(last, SequenceNumber(last.0 + changes.len() as u64));
-    let label = folder.segment(range.partition, (after, *last, up_to_ms));
-    store.write_file(label, None, move |out| encode_changes(&changes, out)).await.unwrap();
-}
-
-fn new_store() -> Store {
-    Store::new(Arc::new(MemoryObjects::new("archive")), Arc::new(Keyring::default()), Environment::system())
-}
-
-/// Returns settings under which each change is a run of its own, and settings under which all fit in memory.
-fn memory_limits() -> [Settings; 2] {
-    [0, 1 << 20].map(|fold_bytes_max| Settings { fold_bytes_max, batch_bytes: 30, ..Settings::default() })
-}
-
-async fn read_all(reader: &mut ItemReader, last: u64) -> Vec<(Bytes, Bytes)> {
-    let mut items = Vec::new();
-    while let Some(rows) = reader.next(last).await.unwrap() {
-        items.extend(rows.into_iter().map(|row| (row.key, row.item)));
-    }
-    items
-}
+use crate::testing::*;
 
 #[tokio::test]
 async fn reader_returns_each_item_once_and_reads_each_file_once_across_splits_and_merges() {
@@ -190,6 +69,15 @@ async fn changes_are_read_across_chains_that_have_different_partitions() {
             assert_eq!(found, expected, "from {after_ms} to {up_to_ms} ms");
         }
     }
+}
+
+#[tokio::test]
+async fn read_of_changes_fails_if_the_second_chain_starts_after_the_end_of_the_first() {
+    let store = new_store();
+    let first = store.at(store_chain(&store, 0).await, 2 * PERIOD_MS).await.unwrap();
+    let second = store.at(store_chain(&store, 3).await, END_MS).await.unwrap();
+    let reader = ChangedItemReader::new(&[first, second], 0, (0, Bytes::new()), &Settings::default());
+    assert!(matches!(reader, Err(ArchiveError::Lost(_))));
 }
 
 #[tokio::test]

@@ -123,7 +123,15 @@ impl Section for Exports {
     }
 
     fn chains_in_use(&self) -> Vec<(ChainId, u64)> {
-        self.in_progress().flat_map(|export| export.chains.iter().copied()).collect()
+        let mut times = Vec::new();
+        for export in self.in_progress() {
+            let after_ms = export.request.incremental.map(|incremental| incremental.from_ms.saturating_sub(1));
+            for &(chain, at_ms) in &export.chains {
+                times.extend(after_ms.map(|after_ms| (chain, after_ms)));
+                times.push((chain, at_ms));
+            }
+        }
+        times
     }
 }
 

@@ -105,6 +105,18 @@ fn backup_chain_is_kept_until_the_export_that_reads_it_ends() {
 }
 
 #[test]
+fn incremental_export_over_two_backup_chains_keeps_the_start_of_its_period_in_both() {
+    let mut fixture = Fixture::new();
+    let from_ms = fixture.now_ms - HOUR_MS;
+    let started = fixture.start("t", period(from_ms, None)).unwrap();
+    let chains = vec![(ChainId(1), from_ms + 5), (ChainId(2), from_ms + 9)];
+    let export = Export { chains, ..Export::clone(&started) };
+    let exports = Exports(Arc::new([(started.id, Arc::new(export))].into()));
+    let in_use = stator_catalog::section::Section::chains_in_use(&exports);
+    assert!(in_use.contains(&(ChainId(1), from_ms - 1)) && in_use.contains(&(ChainId(2), from_ms - 1)), "{in_use:?}");
+}
+
+#[test]
 fn backup_chain_cannot_be_ended_before_the_point_in_time_of_a_running_export() {
     let mut fixture = Fixture::new();
     let export = fixture.start("a", ExportRequest::default()).unwrap();

@@ -5,6 +5,7 @@ use crate::{
     scenarios::{
         ScenarioResult,
         archive::{
+            chains::request_rollover,
             fixture::{STALL_TIMEOUT, ensure_eq, short_stall_settings},
             resizes::{QUARTER, merge, split},
         },
@@ -13,7 +14,6 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_backup_service::Settings;
 use stator_backup_state::{
     BackupCatalog,
     export::Exports,
@@ -65,13 +65,12 @@ pub(crate) fn incremental_across_resizes(seed: u64) -> ScenarioResult {
 }
 
 fn check_incremental(seed: u64, has_resizes: bool) -> ScenarioResult {
-    with_fixture(seed, Settings { chain_age_max: Duration::from_secs(600), ..small_settings() }, async |fixture| {
+    with_fixture(seed, small_settings(), async |fixture| {
         fixture.stores.buckets.get_or_create(BUCKET);
         fixture.enable_pitr().await?;
         sleep(Duration::from_secs(1)).await;
         let from_ms = fixture.now_ms();
-        // Writes 25 to 28 go to the first backup chain. The next write ends that chain, and the last one goes to the
-        // second chain.
+        // Writes 25 to 29 go to the first backup chain, and the last one goes to the second.
         fixture.write(2).await?;
         if has_resizes {
             split(fixture, 0).await?;
@@ -80,6 +79,7 @@ fn check_incremental(seed: u64, has_resizes: bool) -> ScenarioResult {
         fixture.write(2).await?;
         fixture.restart_all(1_000_000).await?;
         fixture.write(1).await?;
+        request_rollover(fixture).await?;
         fixture.wait_until("the end of the first chain", |fixture| fixture.chains()[0].until_ms().is_some()).await?;
         if has_resizes {
             split(fixture, QUARTER).await?;

@@ -10,7 +10,7 @@ use crate::{
         ScenarioResult,
         api_client::{attributes, keys, number, request_ok, with},
         archive::{
-            builds::lose_complete_build,
+            builds::{fill_builders, lose_complete_build},
             fixture::{STALL_TIMEOUT, ensure_eq, short_stall_settings},
         },
         context::LONG_TIMEOUT,
@@ -218,7 +218,7 @@ pub(crate) fn large_import(seed: u64) -> ScenarioResult {
         fixture.ctx.cluster.add(1.0).await?;
         fixture.stores.inject_faults(|call| (call.key == "in/0").then_some(StoreFault::Unavailable));
         let (name, import) = fixture.start_import(csv_in(BUCKET)).await;
-        crate::scenarios::archive::builds::fill_builders(fixture, table_id(&name)?).await?;
+        fill_builders(fixture, table_id(&name)?).await?;
         let failed = json!({"FailureCode": "InternalServerError"});
         let ended = fixture.await_job_end((Api::DescribeImport, import), failed).await?;
         ensure(ended.to_string().contains("was built 2 times"), || format!("the import ended with {ended}"))

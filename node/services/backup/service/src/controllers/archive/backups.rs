@@ -55,16 +55,19 @@ impl Backups {
                 BackupChange::BarrierOn(backup.chain, archive.barrier_now(backup.table.id).await?)
             }
             Step::Store { at_ms } => {
-                let files = Arc::unwrap_or_clone(archive.restore_point(chain, at_ms).await?.manifest);
+                let files = archive.restore_point(chain, at_ms).await?.manifest;
                 let label =
                     BackupLabel { id: backup.id.to_string(), name: backup.name.clone(), kind: backup.kind, at_ms };
                 let (table, sizes) = (TableDescription::clone(&backup.table), measure(archive, &backup.table).await);
-                let manifest = Manifest { table, sizes, backup: Some(label), ..files };
-                if manifest.is_continuous || backup.kind == BackupKind::System {
-                    archive.break_if_damaged(chain, self.verify_files(backup.id, &manifest).await).await?;
-                }
-                archive.check_writable().await?;
-                archive.break_if_damaged(chain, archive.store.write_manifest(&key, &manifest).await).await?;
+                let manifest = Manifest { table, sizes, backup: Some(label), ..Manifest::clone(&files) };
+                let stored = async {
+                    if manifest.is_continuous || backup.kind == BackupKind::System {
+                        self.verify_files(backup.id, &manifest).await?;
+                    }
+                    archive.check_writable().await?;
+                    archive.store.write_manifest(&key, &manifest).await
+                };
+                archive.break_if_damaged(chain, archive.store.unless_compacted(&files, stored.await).await).await?;
                 BackupChange::StoredOn(backup.chain)
             }
             Step::Expire => BackupChange::Expire { now_ms: self.0.retention_ms(&self.0.node.catalog()) },

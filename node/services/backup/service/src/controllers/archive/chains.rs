@@ -171,7 +171,7 @@ impl Chains {
     async fn write_manifest(&self, chain: &Chain, catalog: &Catalog) -> Result<u64, ArchiveError> {
         let archive = &self.0.archive;
         let table = catalog.table_by_id(chain.table).ok_or(Refusal::NoSuchTable)?;
-        let parts = self.base_snapshot(chain).await?;
+        let (parts, generation) = self.base_snapshot(chain).await?;
         let manifest = Manifest {
             table: TableDescription { tags: BTreeMap::new(), ..TableDescription::clone(table) },
             chain: chain.id,
@@ -182,14 +182,16 @@ impl Chains {
             parts,
             successors: Vec::new(),
             sizes: measure(archive, table).await,
+            generation,
         };
         archive.check_chain_writable(chain).await?;
-        archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await?;
+        let written = archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await;
+        archive.store.unless_compacted(&manifest, written).await?;
         Ok(table.version)
     }
 
-    /// Waits for the backup chain's base snapshot and returns its files.
-    async fn base_snapshot(&self, chain: &Chain) -> Result<Vec<PartitionFiles>, ArchiveError> {
+    /// Waits for the backup chain's base snapshot and returns its files and their generation.
+    async fn base_snapshot(&self, chain: &Chain) -> Result<(Vec<PartitionFiles>, u64), ArchiveError> {
         let archive = &self.0.archive;
         let (catalog, cursors) = archive.wait_until_archived((chain.table, chain.id), chain.from_ms).await?;
         let current = catalog.archive.chain(chain.table, chain.id).filter(|current| current.is_active());
@@ -197,7 +199,8 @@ impl Chains {
         // Once the chain has a manifest, the partitions that took the snapshot may have retired.
         if current.has_base_snapshot() && !is(Mutant::RewriteManifestFromSuccessors) {
             archive.check_chain_writable(chain).await?;
-            return Ok(archive.store.manifest(&Folder::from(chain).manifest(None)).await?.parts);
+            let stored = archive.store.manifest(&Folder::from(chain).manifest(None)).await?;
+            return Ok((stored.parts, stored.generation));
         }
         let parts = cursors.into_iter().map(|(partition, cursor)| PartitionFiles {
             partition: partition.id.0,
@@ -207,7 +210,7 @@ impl Chains {
             base_files: cursor.files.iter().map(File::from).collect(),
             segments: Vec::new(),
         });
-        Ok(parts.collect())
+        Ok((parts.collect(), 0))
     }
 }
 

@@ -1,0 +1,116 @@
+//! Decides where a backup chain starts after a compaction, and which of its files are no longer used
+//! (`docs/design/archive.md`, "Compaction").
+
+use crate::{LogEnd, Manifest, PartitionRange, Segment, lineage::resizes};
+use stator_changelog::SequenceNumber;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
+
+/// Returns the segments of one log for which a single other segment has all changes after the record `start`, and a
+/// resolved timestamp that is no earlier.
+pub(crate) fn covered(segments: &[Segment], start: SequenceNumber) -> BTreeSet<Segment> {
+    let mut sorted: Vec<&Segment> = segments.iter().collect();
+    // Of two equal ranges, the one with fewer expired changes wins.
+    sorted.sort_by_key(|one| (one.after.max(start), Reverse((one.up_to, one.resolved_ms, one.after)), *one));
+    let (mut covered, mut furthest) = (BTreeSet::new(), None);
+    for segment in sorted {
+        let reach = (segment.up_to, segment.resolved_ms);
+        match furthest {
+            Some((up_to, resolved_ms)) if reach.0 <= up_to && reach.1 <= resolved_ms => {
+                covered.insert(segment.clone());
+            }
+            _ => furthest = furthest.max(Some(reach)),
+        }
+    }
+    covered
+}
+
+impl Manifest {
+    /// Divides the tokens into the most ranges that no listed partition crosses. Each can get a new base on its own.
+    pub fn independent_ranges(&self) -> Vec<RangeInclusive<u64>> {
+        let mut firsts: BTreeSet<u64> = self.parts.iter().map(|part| part.token).collect();
+        for successor in self.successors.iter().map(|successor| successor.range) {
+            firsts.retain(|token| *token == successor.first_token || !successor.tokens().contains(token));
+        }
+        let lasts = firsts.iter().skip(1).map(|next| next - 1).chain([u64::MAX]);
+        firsts.iter().zip(lasts).map(|(first, last)| *first..=last).collect()
+    }
+
+    /// Returns the partitions at which the chain starts without its expired changes, in token order, each with its last
+    /// expired record. `expired` has that record for the listed partitions that have one.
+    pub fn starts_after(
+        &self,
+        expired: &BTreeMap<u64, SequenceNumber>,
+        ends: &[LogEnd],
+    ) -> Vec<(PartitionRange, SequenceNumber)> {
+        let start = |range: PartitionRange, after: SequenceNumber| {
+            (range.partition, (range, expired.get(&range.partition).map_or(after, |last| after.max(*last))))
+        };
+        let parts = self.parts.iter().zip(self.logs());
+        let mut starts: BTreeMap<u64, _> = parts.map(|(part, (range, _))| start(range, part.after)).collect();
+        let listed: BTreeSet<PartitionRange> = self.successors.iter().map(|successor| successor.range).collect();
+        for (successors, sources) in resizes(ends) {
+            let is_expired = |end: &&LogEnd| starts.get(&end.partition).is_some_and(|(_, last)| *last >= end.up_to);
+            if sources.iter().all(is_expired) && successors.iter().all(|range| listed.contains(range)) {
+                starts.retain(|partition, _| sources.iter().all(|end| end.partition != *partition));
+                let after = sources.iter().map(|end| end.up_to).max().unwrap_or_default();
+                starts.extend(successors.iter().map(|range| start(*range, after)));
+            }
+        }
+        let mut starts: Vec<_> = starts.into_values().collect();
+        starts.sort_by_key(|(range, _)| range.first_token);
+        starts
+    }
+
+    /// Returns the retired partitions that precede those with a base snapshot.
+    pub fn expired_partitions(&self, ends: &[LogEnd]) -> BTreeSet<u64> {
+        let (parts, mut expired) = (BTreeSet::from_iter(self.parts.iter().map(|part| part.partition)), BTreeSet::new());
+        for (successors, sources) in resizes(ends).into_iter().rev() {
+            if successors.iter().any(|next| parts.contains(&next.partition) || expired.contains(&next.partition)) {
+                expired.extend(sources.iter().map(|end| end.partition));
+            }
+        }
+        expired
+    }
+
+    /// Returns those of the chain's data files `keys` that no time since `from_ms` needs and that are not `pinned` by a
+    /// backup, in the order in which they may be deleted.
+    pub fn unused_files(&self, keys: &[String], pinned: &BTreeSet<String>) -> Vec<String> {
+        let (folder, mut unused) = (self.folder(), Vec::new());
+        let (data, end_prefix) = (folder.data(), folder.log_end_prefix());
+        let mut ends: Vec<_> = keys.iter().filter_map(|key| LogEnd::parse(key.strip_prefix(&end_prefix)?)).collect();
+        let (expired, used) = (self.expired_partitions(&ends), BTreeSet::from_iter(self.files().map(|(key, _)| key)));
+        let (mut logs, mut remaining) = (BTreeMap::<u64, Vec<Segment>>::new(), BTreeSet::new());
+        for key in keys {
+            let path = key.strip_prefix(&data).and_then(|path| path.split_once('/'));
+            let Some((Ok(partition), name)) = path.map(|(id, name)| (id.parse::<u64>(), name)) else { continue };
+            if pinned.contains(key) {
+                remaining.insert(partition);
+            }
+            if expired.contains(&partition) || name.starts_with("copy-") && !used.contains(key) {
+                unused.push(key.clone());
+            } else if let Some(segment) = name.strip_prefix("log-").and_then(|name| Segment::parse(name, 0)) {
+                logs.entry(partition).or_default().push(segment);
+            }
+        }
+        let starts: BTreeMap<_, _> = self.parts.iter().map(|part| (part.partition, part.after)).collect();
+        for (partition, segments) in logs {
+            let covered = covered(&segments, starts.get(&partition).copied().unwrap_or_default());
+            unused
+                .extend(covered.iter().map(|segment| folder.segment(partition, segment.span()) + &segment.file.sha256));
+        }
+        unused.retain(|key| !pinned.contains(key));
+        // Readers recognise an expired partition's files by the markers that lead from it to a base snapshot.
+        ends.sort_by_key(|end| end.partition);
+        for end in ends.iter().filter(|end| expired.contains(&end.partition)) {
+            match remaining.contains(&end.partition) {
+                true => remaining.extend(end.successors.iter().map(|range| range.partition)),
+                false => unused.push(format!("{end_prefix}{}", end.name())),
+            }
+        }
+        unused
+    }
+}
