@@ -210,8 +210,14 @@ def settings(cluster):
     return json.loads(json.dumps(found, default=str).replace(orders["LatestStreamArn"], "STREAM"))
 
 
+def wait_until_resolved(cluster):
+    """Waits until a restore of the cluster has all writes so far."""
+    now = point_in_time().timestamp()
+    wait_until(lambda: cluster.metric("stator_archive_resolved_timestamp_seconds") > now, description="all tables")
+
+
 def wait_for_snapshot(cluster, archive):
-    """Waits for a snapshot with all changes so far. `archive` is a folder, or a function that lists the snapshots."""
+    """Waits until a restore has all changes so far. `archive` is a folder, or a function that lists the snapshots."""
     changed_ms = point_in_time().timestamp() * 1000
 
     def is_written():
@@ -220,6 +226,7 @@ def wait_for_snapshot(cluster, archive):
         return any(int(Path(path).name.split("-")[0]) > changed_ms for path in paths)
 
     wait_until(is_written, description="a snapshot of the metadata")
+    wait_until_resolved(cluster)
 
 
 def has_schedules(snapshot):
@@ -426,6 +433,46 @@ def test_copy_without_the_end_of_a_log_fails_verification_and_the_restore(lost, 
     output = restore(cluster, archive, exits=1)
     assert "table orders" in output and "nothing was changed" in output
     assert f"cannot access {tmp_path / 'absent'}" in restore(cluster, tmp_path / "absent", exits=1)
+
+
+@pytest.mark.slow
+def test_restore_has_whole_transactions_if_one_table_is_behind_and_an_old_backup_is_damaged(new_cluster, tmp_path):
+    def transfer():
+        update = {"Key": {"h": {"S": "a"}, "r": {"N": "1"}}, "UpdateExpression": "ADD balance :n"}
+        amounts = {"checking": "-1", "savings": "1"}
+        updates = [update | {"TableName": t, "ExpressionAttributeValues": {":n": {"N": n}}} for t, n in amounts.items()]
+        client.transact_write_items(TransactItems=[{"Update": one} for one in updates])
+        wait_until_resolved(old)
+
+    archive = tmp_path / "archive"
+    old = new_cluster("--archive", archive)
+    client = old.client()
+    for table in ("checking", "savings"):
+        create_table(client, table)
+    back_up(old.nodes[0], "savings")
+    (old_manifest,) = archive.glob("manifests/savings/*/backup-*")
+    for table in ("checking", "savings"):
+        recover(client, table)
+    wait_until(lambda: len(list(archive.glob("manifests/*/*/chain.json"))) == 3, description="the base snapshots")
+    transfer()
+    resolved, files = (archive / "metadata" / "resolved").read_bytes(), set(archive.glob("data/savings/**/log-*"))
+    transfer()
+    # The rounds must not wake idle partitions. The catalog's group may stay active.
+    wait_until(lambda: old.metric("stator_consensus_groups_quiescent") >= 2, 90, "quiescent tables")
+    wait_until_resolved(old)
+    old.kill()
+
+    # Make the archive look as if the cluster had crashed between the uploads of the second transfer.
+    for path in set(archive.glob("data/savings/**/log-*")) - files:
+        path.unlink()
+    (archive / "metadata" / "resolved").write_bytes(resolved)
+    old_manifest.write_bytes(old_manifest.read_bytes()[:-9])
+    new = new_cluster()
+    refusal = restore(new, archive, "--time", point_in_time().isoformat(), exits=1)
+    assert "missing: any changes to table savings" in refusal
+    assert "but not those of all tables" in restore(new, archive)
+    assert [items(new.client(), table)[0]["balance"]["N"] for table in ("checking", "savings")] == ["-1", "1"]
+    stator(new.nodes[0], "archive", "restore", archive, "--table", "savings", "--to", "again")
 
 
 def test_restore_refuses_another_account(lost, new_cluster):

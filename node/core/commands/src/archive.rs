@@ -155,6 +155,8 @@ pub struct ArchiveLog {
     pub last_change: SequenceNumber,
     /// The time of the latest [`ArchiveBarrier`], in milliseconds since the Unix epoch.
     pub barrier_ms: u64,
+    /// Whether a prepared transaction may still commit here, possibly with a time in the past.
+    pub has_intents: bool,
     /// The partitions that continue the log, in token order. Empty unless the partition has retired.
     pub successors: Vec<(PartitionId, TokenRange)>,
 }

@@ -5,6 +5,7 @@ use crate::{
     command::{Answer, Read},
     regions, resize,
     state::{PartitionState, ReadState},
+    transactions::UnfinishedTransaction,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
@@ -136,7 +137,8 @@ impl Read for DescribeArchiveLog {
         };
         let successors = resize::successors(state).iter().map(|one| (one.id, one.tokens)).collect();
         let (last_change, barrier_ms) = (state.last_change(), state.parts.archive.barrier_ms);
-        read.parts.archive = Some(Box::new(ArchiveLog { status, last_change, barrier_ms, successors }));
+        let has_intents = state.unfinished_transactions().any(|one| matches!(one, UnfinishedTransaction::Intent { .. }));
+        read.parts.archive = Some(Box::new(ArchiveLog { status, last_change, barrier_ms, has_intents, successors }));
     }
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {

@@ -177,7 +177,7 @@ impl Archive {
     /// is still being written. Returns each partition's upload progress, and the catalog that routes to them.
     ///
     /// Retired partitions need no check, because their successors upload nothing until they have finished.
-    pub(crate) async fn wait_until_archived(
+    pub async fn wait_until_archived(
         &self,
         (table, chain): (TableId, ChainId),
         at_ms: u64,

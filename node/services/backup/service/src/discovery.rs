@@ -20,6 +20,17 @@ pub struct Restorable {
     pub gap: Option<ArchiveError>,
 }
 
+impl Restorable {
+    /// Returns whether the manifest or data file `key` of the same table name can hold no later state than this, so
+    /// that its loss does not matter. That is so for earlier chains, and for the backups that share this chain's log.
+    pub fn supersedes(&self, key: &str) -> bool {
+        let mut path = key.split('/').skip(2);
+        let Some(chain) = path.next().and_then(|chain| chain.parse().ok()).map(ChainId) else { return false };
+        let is_backup = path.next().is_some_and(|name| name.starts_with("backup-"));
+        chain < self.manifest.chain || (chain == self.manifest.chain && is_backup && self.manifest.backup.is_none())
+    }
+}
+
 /// Selects the backup or point in time to restore.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RestoreTarget {
@@ -95,18 +106,18 @@ impl Store {
             keys.retain(|key| key.starts_with(&prefix));
         }
         let mut histories = self.histories(Some(table)).await?.remove(table).unwrap_or_default();
-        let (mut best, mut damage, mut matching) = (None::<Restorable>, None, BTreeSet::new());
+        let (mut best, mut damage, mut matching) = (None::<Restorable>, Vec::new(), BTreeSet::new());
         for key in keys {
             let found = match self.restorable(&key).await {
                 Err(error) if error.is_permanent() => {
-                    damage = Some(error);
+                    damage.push((key, error));
                     continue;
                 }
                 found => found?,
             };
             // On a case-insensitive file system, the folder also contains tables whose names differ only in case.
             let Some(found) = found.filter(|found| found.manifest.table.name == table) else { continue };
-            damage = found.gap.clone().or(damage);
+            damage.extend(found.gap.clone().map(|gap| (key, gap)));
             let is_better = match target {
                 RestoreTarget::At(at_ms) => (found.from_ms..=found.until_ms).contains(at_ms),
                 // Order backups by table id before time. If a clock was ahead, a deleted table can have later
@@ -121,18 +132,18 @@ impl Store {
             }
             best = if is_better { Some(found) } else { best };
         }
-        let is_ambiguous = histories.is_ambiguous();
-        if is_ambiguous && matching.len() > 1 {
+        if histories.is_ambiguous() && matching.len() > 1 {
             let candidates = histories.chains().into_iter().filter(|span| matching.contains(&span.chain)).collect();
             return Err(ArchiveError::Ambiguous { table: table.to_owned(), candidates });
         }
         // The damaged files may belong to another history of the table (written by a cloned or rolled-back cluster)
         // that also covers the requested time.
-        let is_in_doubt = damage.is_some() && chain.is_none() && (is_ambiguous || histories.has_marker());
-        match (best, target, damage) {
+        let is_in_doubt = !damage.is_empty() && chain.is_none() && (histories.is_ambiguous() || histories.has_marker());
+        damage.retain(|(key, _)| is_in_doubt || best.as_ref().is_none_or(|best| !best.supersedes(key)));
+        match (best, target, damage.pop()) {
             (Some(best), RestoreTarget::At(at_ms), _) if !is_in_doubt => Ok((best, *at_ms)),
             (Some(best @ Restorable { until_ms, .. }), _, None) => Ok((best, until_ms)),
-            (_, _, Some(damage)) => Err(ArchiveError::Lost(format!(
+            (_, _, Some((_, damage))) => Err(ArchiveError::Lost(format!(
                 "{damage}. Run `stator archive list` to see what can still be restored, and select it with --backup, \
                  --time or --chain"
             ))),

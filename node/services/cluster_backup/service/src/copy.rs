@@ -18,7 +18,7 @@ use stator_cluster::Node;
 use stator_cluster_backup_state::{
     ClusterBackup, ClusterBackupChange, CopySchedule,
     file::{self, damaged},
-    layout::{CODE, SCHEDULES, SNAPSHOTS},
+    layout::{CODE, RESOLVED, SCHEDULES, SNAPSHOTS},
 };
 use stator_environment::{Environment, Priority};
 use std::{
@@ -244,6 +244,7 @@ impl Pass<'_> {
     /// Copies the files that the target lacks. A damaged file is skipped, and fails the pass at its end.
     pub async fn copy(&self, started_ms: u64) -> Result<(), ArchiveError> {
         check_target(self.source, self.target).await?;
+        let resolved_times = get_optional(self.source, RESOLVED).await?;
         let mut manifests = list(self.source, &[MANIFESTS]).await?;
         for _ in 0..LISTINGS_MAX {
             let copied = self.copy_listed(manifests.clone()).await;
@@ -251,6 +252,10 @@ impl Pass<'_> {
             let before = std::mem::replace(&mut manifests, list(self.source, &[MANIFESTS]).await?);
             if manifests.keys().all(|key| !is_base_manifest(key) || before.contains_key(key)) {
                 let last_files = last_files(&copied?);
+                if let Some(stored) = resolved_times {
+                    file::verify(&stored).map_err(|error| unreadable(RESOLVED, error))?;
+                    self.target.objects.put(RESOLVED, stored).await?;
+                }
                 return write_marker(self.target, &Marker { copied_ms: started_ms, last_files }).await;
             }
         }

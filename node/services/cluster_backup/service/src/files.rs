@@ -7,7 +7,8 @@ use stator_catalog::Catalog;
 use stator_cluster_backup_state::{
     Snapshot,
     file::{self, Header, damaged},
-    layout::{self, CODE, RETENTION_MS, SCHEDULES, SNAPSHOTS, SnapshotName},
+    layout::{self, CODE, RESOLVED, RETENTION_MS, SCHEDULES, SNAPSHOTS, SnapshotName},
+    resolved::ResolvedTimes,
     schedules::Lines,
 };
 use stator_environment::{Environment, ObjectError};
@@ -82,6 +83,14 @@ pub(crate) async fn read_snapshot(
     let (header, content) = read(store, environment, &key).await?;
     let snapshot = blocking(environment, &key, move || Snapshot::decode(&content)).await?;
     Ok((snapshot, header.key.map(|key| key.key_id)))
+}
+
+/// Reads the resolved times. A missing or unreadable file has none, so that no table counts as idle.
+pub(crate) async fn read_resolved_times(store: &Store, environment: &Environment) -> Result<ResolvedTimes, ArchiveError> {
+    match read(store, environment, RESOLVED).await {
+        Err(error) if error.is_permanent() => Ok(ResolvedTimes::default()),
+        read => Ok(ResolvedTimes::decode(&read?.1).unwrap_or_default()),
+    }
 }
 
 pub(crate) async fn read_schedules(
@@ -159,7 +168,8 @@ pub async fn verify_metadata(store: &Store, environment: &Environment) -> Result
     // A snapshot is written after the files that it needs, so the later listing has them for all listed snapshots.
     let (snapshots, others) = (keys(store, SNAPSHOTS).await?, code_and_schedules(store).await?);
     let mut faults = find_gaps(store, &snapshots, environment.clock.wall_ms()).await?;
-    for key in snapshots.iter().chain(&others) {
+    let resolved = RESOLVED.to_owned();
+    for key in snapshots.iter().chain(&others).chain([&resolved]) {
         // The cluster may have deleted the file since the listing.
         let Some(stored) = get_optional(store, key).await? else { continue };
         let (name, keys) = (key.clone(), store.keys.clone());
@@ -169,6 +179,7 @@ pub async fn verify_metadata(store: &Store, environment: &Environment) -> Result
             Ok((header, content)) if name.starts_with(SCHEDULES) => {
                 Lines::decompress(&name, &content)?.decode().map(|_| header)
             }
+            Ok((header, content)) if name == RESOLVED => ResolvedTimes::decode(&content).map(|_| header),
             opened => opened.map(|(header, _)| header),
         };
         match blocking(environment, key, check).await {

@@ -3,20 +3,22 @@
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
-    metrics::{MetricType, counter::Counter, gauge::ConstGauge},
+    metrics::{MetricType, counter::Counter, gauge::{ConstGauge, Gauge}},
     registry::Registry,
 };
 use stator_cluster::Node;
 use stator_cluster_backup_state::ClusterBackup;
 use std::{
     fmt,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicU64},
 };
 
 stator_environment::metrics! {
     #[derive(Clone)]
     pub(crate) struct Metrics in "stator_archive" {
         pub metadata_snapshots: Counter => "Snapshots of the cluster's metadata that this node wrote to the archive",
+        pub resolved_timestamp_seconds: Gauge<f64, AtomicU64> =>
+            "Unix time up to which the archive has all changes of all tables; 0 unless this node leads the catalog",
         pub schedule_scan_failures: Counter => "Scans of this node that failed to write the schedules to the archive",
         pub copied_bytes: Counter => "Bytes that this node wrote to the archive's copy",
         pub copy_failures: Counter => "Passes of this node that failed to update the archive's copy",

@@ -10,6 +10,7 @@ use stator_catalog::{TableDescription, archive::ChainId, loading::Layout};
 use stator_cluster_backup_state::{
     Snapshot, TableSettings, code_of,
     layout::{self, CODE, NoSnapshot, SCHEDULES, SnapshotName, code_key},
+    resolved::ResolvedTimes,
 };
 use stator_environment::Environment;
 use stator_lambda_state::FunctionCode;
@@ -25,22 +26,37 @@ pub(crate) struct TableSource {
     pub chain: ChainId,
     /// Whether a chain of point-in-time recovery starts after the requested time.
     pub has_later_chain: bool,
+    /// Describes a damaged or lost file that may have had a later state of the table.
+    pub damage: Option<String>,
 }
 
 impl TableSource {
-    /// Returns why the table may lack changes up to `at_ms`. Returns `None` if its files reach that time, or if its
-    /// changes were being archived and it had none.
-    pub fn outdated_reason(&self, settings: &TableSettings, at_ms: u64) -> Option<&'static str> {
-        if self.at_ms >= at_ms {
+    /// Returns why the table may lack changes up to `at_ms`, or `None` if it has all. `times` is `None` for the archive
+    /// of an early build, where a table counts as idle if its changes were being archived.
+    pub fn outdated_reason(&self, settings: &TableSettings, at_ms: u64, times: Option<&ResolvedTimes>) -> Option<&str> {
+        let needed_ms = times.and_then(|times| times.needed_ms(settings.description.id, at_ms));
+        if self.at_ms >= needed_ms.unwrap_or(at_ms) {
             return None;
-        }
-        if settings.recovery_days.is_none() {
-            return Some("it had no point-in-time recovery");
         }
         // A chain that is replaced in the normal way reaches the start of the next one.
         let has_gap = self.is_backup || self.has_later_chain || settings.stopped_chains.contains(&self.chain);
-        has_gap.then_some("its point-in-time recovery does not cover that time")
+        match &self.damage {
+            Some(damage) => Some(damage),
+            None if settings.recovery_days.is_none() => Some("it had no point-in-time recovery"),
+            None if has_gap => Some("its point-in-time recovery does not cover that time"),
+            None if needed_ms.is_some() => Some("the archive has lost its newest files"),
+            None => times.map(|_| "they may not have been archived yet"),
+        }
     }
+}
+
+/// The files that a plan reads once, whichever times it tries.
+struct Sources<'a> {
+    store: &'a Store,
+    environment: &'a Environment,
+    /// The keys of the files that a copy has lost.
+    lost: Vec<String>,
+    times: ResolvedTimes,
 }
 
 pub(crate) struct Plan {
@@ -56,10 +72,14 @@ pub(crate) struct Plan {
     pub schedule_files: Vec<String>,
     /// A line for each part of the cluster that cannot be restored.
     pub missing: Vec<String>,
+    /// The latest time in the archive, if the plan has an earlier one because not all tables reach it.
+    pub latest_ms: Option<u64>,
+    /// Whether the files of a table with point-in-time recovery end too early.
+    has_late_table: bool,
 }
 
 impl Plan {
-    /// Plans the restore to `requested_ms`, or to the latest time in the archive.
+    /// Plans the restore to `requested_ms`, or to the latest time up to which the archive has all tables.
     pub async fn new(
         store: &Store,
         environment: &Environment,
@@ -74,25 +94,41 @@ impl Plan {
             }
             (copied_ms, requested_ms) => requested_ms.or(copied_ms).unwrap_or(u64::MAX),
         };
-        let lost = lost_files(store).await?;
+        let (lost, times) = (lost_files(store).await?, files::read_resolved_times(store, environment).await?);
+        let sources = Sources { store, environment, lost, times };
+        let latest = Plan::until(&sources, until_ms, requested_ms).await?;
+        let common_ms = sources.times.common_ms(latest.at_ms).filter(|common_ms| *common_ms < latest.at_ms);
+        let Some(common_ms) = common_ms.filter(|_| requested_ms.is_none() && latest.has_late_table) else {
+            return Ok(latest);
+        };
+        // The earlier time is of no use if it is in a clock skew, or has no snapshot.
+        match Plan::until(&sources, common_ms, Some(common_ms)).await {
+            Ok(common) if common.missing.len() < latest.missing.len() => {
+                Ok(Plan { latest_ms: Some(latest.at_ms), ..common })
+            }
+            Err(error) if !error.is_permanent() => Err(error),
+            _ => Ok(latest),
+        }
+    }
+
+    /// Plans the restore to `at_ms`, or else to the latest time of any file up to `until_ms`.
+    async fn until(sources: &Sources<'_>, until_ms: u64, at_ms: Option<u64>) -> Result<Plan, ArchiveError> {
+        let Sources { store, environment, lost, times } = sources;
         // Include a lost snapshot, so that its times fail instead of getting older metadata.
         let mut names = files::snapshot_names(store).await?;
         names.extend(lost.iter().filter_map(|key| SnapshotName::parse(key)));
         names.sort();
-        let name = layout::select(&names, until_ms).map_err(|reason| no_snapshot(&location, reason))?;
+        let name = layout::select(&names, until_ms).map_err(|reason| no_snapshot(&store.objects.location(), reason))?;
         let (snapshot, key_id) = files::read_snapshot(store, environment, name).await?;
-        let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
+        let (mut tables, mut missing, mut latest_ms) = (BTreeMap::new(), Vec::new(), name.at_ms);
         for settings in &snapshot.tables {
             let table = &settings.description;
-            match find_table(store, table, until_ms).await {
+            // An idle table had no barrier, so a later transaction can have an earlier time if a clock was behind.
+            let needed_ms = at_ms.and_then(|at_ms| times.needed_ms(table.id, at_ms));
+            match find_table(store, table, needed_ms.unwrap_or(until_ms), lost).await {
                 Ok(source) => {
-                    if source.at_ms < until_ms
-                        && let Some(key) = lost.iter().find(|key| is_of_table(key, &table.name))
-                    {
-                        let (name, time) = (&table.name, text::timestamp(source.at_ms));
-                        missing
-                            .push(format!("any changes to table {name} after {time}, because the copy has lost {key}"));
-                    }
+                    let known_ms = times.tables.get(&table.id).map_or(0, |time| time.files_ms.min(until_ms));
+                    latest_ms = latest_ms.max(source.at_ms).max(known_ms);
                     tables.insert(table.name.clone(), source);
                 }
                 Err(error) if error.is_permanent() || matches!(error, ArchiveError::ClockSkew { .. }) => {
@@ -101,11 +137,18 @@ impl Plan {
                 Err(error) => return Err(error),
             }
         }
-        let latest_ms = tables.values().map(|source| source.at_ms).fold(name.at_ms, u64::max);
-        let at_ms = requested_ms.unwrap_or(latest_ms);
-        let mut plan =
-            Plan { at_ms, snapshot, key_id, tables, lost_code: BTreeSet::new(), schedule_files: Vec::new(), missing };
-        plan.add_missing_changes();
+        let mut plan = Plan {
+            at_ms: at_ms.unwrap_or(latest_ms),
+            snapshot,
+            key_id,
+            tables,
+            lost_code: BTreeSet::new(),
+            schedule_files: Vec::new(),
+            missing,
+            latest_ms: None,
+            has_late_table: false,
+        };
+        plan.add_missing_changes(times, at_ms.is_none());
         plan.add_missing_secrets(store).await?;
         plan.find_schedule_files(store).await?;
         Ok(plan)
@@ -116,14 +159,17 @@ impl Plan {
         self.lost_code.contains(&code.sha256)
     }
 
-    fn add_missing_changes(&mut self) {
+    /// If `wants_latest`, damage counts even in a table that reaches the plan's time, because it may hide a later one.
+    fn add_missing_changes(&mut self, times: &ResolvedTimes, wants_latest: bool) {
+        let times = self.snapshot.has_resolved_times.then_some(times);
         for settings in &self.snapshot.tables {
             let name = &settings.description.name;
-            if let Some(source) = self.tables.get(name)
-                && let Some(reason) = source.outdated_reason(settings, self.at_ms)
-            {
+            let Some(source) = self.tables.get(name) else { continue };
+            let damage = source.damage.as_deref().filter(|_| wants_latest);
+            if let Some(reason) = source.outdated_reason(settings, self.at_ms, times).or(damage) {
                 let time = text::timestamp(source.at_ms);
                 self.missing.push(format!("any changes to table {name} after {time}, because {reason}"));
+                self.has_late_table |= settings.recovery_days.is_some() && source.damage.is_none();
             }
         }
     }
@@ -188,17 +234,18 @@ fn no_snapshot(location: &str, reason: NoSnapshot) -> ArchiveError {
     })
 }
 
-/// Finds the latest state of `table` at or before `until_ms`. Never falls back to an older state because files are
-/// damaged, and never to an earlier table of the same name.
-async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> Result<TableSource, ArchiveError> {
+/// Finds the latest intact state of `table` at or before `until_ms`. Never falls back to an earlier table of the same
+/// name. `lost` has the keys of the files that a copy has lost.
+async fn find_table(store: &Store, table: &TableDescription, until_ms: u64, lost: &[String]) -> Result<TableSource, ArchiveError> {
     let name = table.name.as_str();
     let mut histories = store.histories(Some(name)).await?.remove(name).unwrap_or_default();
-    let (mut best, mut damage) = (None::<Restorable>, None::<ArchiveError>);
-    let mut has_later_chain = false;
+    let (mut best, mut has_later_chain) = (None::<Restorable>, false);
+    let lost = lost.iter().filter(|key| is_of_table(key, name));
+    let mut damage: Vec<(String, String)> = lost.map(|key| (key.clone(), format!("the copy has lost {key}"))).collect();
     for key in store.manifests(Some(name)).await? {
         let found = match store.restorable(&key).await {
             Err(error) if error.is_permanent() => {
-                damage = Some(error);
+                damage.push((key, error.to_string()));
                 continue;
             }
             found => found?,
@@ -209,7 +256,7 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
             has_later_chain |= found.manifest.backup.is_none();
             continue;
         }
-        damage = found.gap.clone().or(damage);
+        damage.extend(found.gap.as_ref().map(|gap| (key, gap.to_string())));
         if found.from_ms <= found.until_ms && best.as_ref().is_none_or(|best| best.until_ms <= found.until_ms) {
             best = Some(found);
         }
@@ -218,10 +265,10 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
         let advice = "the archive has more than one history of it. See docs/operations/backups.md#choose-a-history";
         return Err(ArchiveError::Lost(advice.to_owned()));
     }
-    let found = match (best, damage) {
-        (Some(found), damage) if damage.is_none() || found.until_ms >= until_ms => found,
-        (_, Some(damage)) => return Err(damage),
-        (_, None) => return Err(ArchiveError::Lost("it had no backup at that time".to_owned())),
+    damage.retain(|(key, _)| best.as_ref().is_none_or(|best| best.until_ms < until_ms && !best.supersedes(key)));
+    let damage = damage.pop().map(|(_, reason)| reason);
+    let Some(found) = best else {
+        return Err(ArchiveError::Lost(damage.unwrap_or_else(|| "it had no backup at that time".to_owned())));
     };
     store.chain_key(found.manifest.key.as_ref(), &found.key)?;
     if until_ms < found.until_ms {
@@ -233,6 +280,7 @@ async fn find_table(store: &Store, table: &TableDescription, until_ms: u64) -> R
         is_backup: found.manifest.backup.is_some(),
         chain: found.manifest.chain,
         has_later_chain,
+        damage,
         manifest: found.key,
     })
 }

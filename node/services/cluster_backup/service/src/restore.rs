@@ -88,6 +88,13 @@ pub(crate) async fn run(
                        somebody else has written it: do not trust the restored roles and policies";
         output.line(warning.to_owned()).await;
     }
+    if let Some(latest) = plan.latest_ms.map(text::timestamp) {
+        let note = format!(
+            "note: some files reach {latest}, but not those of all tables. `--time {latest} --allow-missing` would \
+             restore them, possibly with parts of transactions"
+        );
+        output.line(note).await;
+    }
     for part in &plan.missing {
         output.line(format!("missing: {part}")).await;
     }

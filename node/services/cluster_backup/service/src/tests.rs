@@ -1,3 +1,5 @@
+mod times;
+
 use crate::{
     copy::{self, Pass},
     files,
@@ -157,15 +159,16 @@ async fn table_whose_files_end_earlier_is_outdated_unless_its_changes_were_being
         is_backup: false,
         chain: ChainId(1),
         has_later_chain: false,
+        damage: None,
     };
-    assert_eq!(idle().outdated_reason(&settings, 9), None);
-    assert!(TableSource { is_backup: true, ..idle() }.outdated_reason(&settings, 9).is_some());
-    assert!(TableSource { has_later_chain: true, ..idle() }.outdated_reason(&settings, 9).is_some());
+    assert_eq!(idle().outdated_reason(&settings, 9, None), None);
+    assert!(TableSource { is_backup: true, ..idle() }.outdated_reason(&settings, 9, None).is_some());
+    assert!(TableSource { has_later_chain: true, ..idle() }.outdated_reason(&settings, 9, None).is_some());
     settings.stopped_chains.push(ChainId(1));
-    assert!(idle().outdated_reason(&settings, 9).is_some());
+    assert!(idle().outdated_reason(&settings, 9, None).is_some());
     settings.recovery_days = None;
-    assert_eq!(idle().outdated_reason(&settings, 9), Some("it had no point-in-time recovery"));
-    assert_eq!(idle().outdated_reason(&settings, 5), None);
+    assert_eq!(idle().outdated_reason(&settings, 9, None), Some("it had no point-in-time recovery"));
+    assert_eq!(idle().outdated_reason(&settings, 5, None), None);
 }
 
 #[tokio::test]

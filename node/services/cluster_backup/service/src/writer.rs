@@ -1,5 +1,6 @@
 //! Writes a snapshot to the archive whenever the cluster's metadata has changed, and deletes expired snapshots.
 
+mod resolved;
 mod schedules;
 
 use crate::{
@@ -54,6 +55,8 @@ struct Writer {
     scanned: watch::Sender<Option<Arc<ScheduleFiles>>>,
     /// The size of the last snapshot that this node wrote.
     snapshot_bytes: AtomicU64,
+    /// The time of the last snapshot that this node wrote, in milliseconds since 1970.
+    snapshot_ms: AtomicU64,
 }
 
 /// The latest snapshot in the archive.
@@ -67,10 +70,10 @@ struct Latest {
 }
 
 pub(crate) async fn run(node: Arc<Node>, archive: Arc<Archive>, metrics: Metrics) {
-    let (lock, scan_lock, scanned, snapshot_bytes) = Default::default();
-    let writer = Writer { node, archive, metrics, lock, scan_lock, scanned, snapshot_bytes };
-    futures::future::join3(writer.write_changes(), writer.scan_schedules_periodically(), writer.expire_periodically())
-        .await;
+    let (lock, scan_lock, scanned, snapshot_bytes, snapshot_ms) = Default::default();
+    let writer = Writer { node, archive, metrics, lock, scan_lock, scanned, snapshot_bytes, snapshot_ms };
+    let (snapshots, schedules) = (writer.write_changes(), writer.scan_schedules_periodically());
+    futures::future::join4(snapshots, schedules, writer.resolve_periodically(), writer.expire_periodically()).await;
 }
 
 impl Writer {
@@ -128,7 +131,7 @@ impl Writer {
         let (scanned, may_exist) = (self.scanned.borrow().clone(), schedules::may_exist(&catalog));
         let schedules = ScheduleFiles::next(previous.schedules.as_ref(), scanned.as_deref(), may_exist);
         let capture = move || {
-            let snapshot = Snapshot { schedules, ..Snapshot::capture(&catalog) };
+            let snapshot = Snapshot { schedules, has_resolved_times: true, ..Snapshot::capture(&catalog) };
             let snapshot = if has_key { snapshot } else { snapshot.without_secrets() };
             Ok((stored.as_deref() != Some(&snapshot)).then(|| (Bytes::from(snapshot.encode()), snapshot)))
         };
@@ -147,6 +150,7 @@ impl Writer {
         let name = SnapshotName { at_ms, since_ms, previous_ms: previous.at_ms };
         self.put(&name.key(), content, needed).await?;
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        self.snapshot_ms.store(at_ms, Ordering::Relaxed);
         self.metrics.metadata_snapshots.inc();
         tracing::debug!(at_ms, bytes, "wrote the cluster's metadata to the archive");
         *latest =

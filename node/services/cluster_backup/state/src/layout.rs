@@ -4,6 +4,7 @@
 //! metadata/snapshots/AT-SINCE-PREVIOUS     a snapshot
 //! metadata/code/SHA256-FINGERPRINT         the zip file of a function or layer, encrypted with that key
 //! metadata/schedules/SHA256-FINGERPRINT    some schedules of EventBridge Scheduler, encrypted with that key
+//! metadata/resolved                        how far all changes of each table are archived
 //! ```
 
 use stator_catalog::archive::{DAY_MS, RECOVERY_DAYS_MAX};
@@ -16,6 +17,8 @@ pub const SNAPSHOTS: &str = "metadata/snapshots/";
 pub const CODE: &str = "metadata/code/";
 /// The key prefix of schedule files.
 pub const SCHEDULES: &str = "metadata/schedules/";
+/// The key of the [resolved times](crate::resolved). It is the only metadata file that is rewritten.
+pub const RESOLVED: &str = "metadata/resolved";
 /// How long a replaced snapshot is kept: a day longer than the longest period of point-in-time recovery.
 pub const RETENTION_MS: u64 = (RECOVERY_DAYS_MAX as u64 + 1) * DAY_MS;
 

@@ -9,6 +9,7 @@ pub mod file;
 mod kinesis;
 pub mod layout;
 pub mod replay;
+pub mod resolved;
 pub mod schedules;
 mod section;
 mod snapshot;

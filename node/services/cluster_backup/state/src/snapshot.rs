@@ -47,6 +47,9 @@ pub struct Snapshot {
     /// The state machines and activities of Step Functions.
     #[serde(default, skip_serializing_if = "WorkflowResources::is_empty")]
     pub workflows: WorkflowResources,
+    /// Whether the cluster wrote [resolved times](crate::resolved). Early builds did not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_resolved_times: bool,
 }
 
 /// A table and all settings that belong to it.
@@ -106,7 +109,7 @@ pub struct FunctionSettings {
 }
 
 impl Snapshot {
-    /// Captures the metadata of `catalog`, including secrets. It has no schedules, because they are not in the catalog.
+    /// Captures the metadata of `catalog`, including secrets. The caller adds the schedules and `has_resolved_times`.
     pub fn capture(catalog: &Catalog) -> Snapshot {
         let tables = catalog.table_names(None).filter_map(|name| catalog.table(name));
         let tables = tables.filter(|table| table.status != TableStatus::Deleting && !is_loading(catalog, table.id));
@@ -130,6 +133,7 @@ impl Snapshot {
             schedules: ScheduleFiles::default(),
             apis: ApiResources::capture(catalog),
             workflows: WorkflowResources::capture(catalog),
+            has_resolved_times: false,
         }
     }
 
