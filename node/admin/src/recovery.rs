@@ -34,14 +34,9 @@ impl disaster_recovery_server::DisasterRecovery for RecoveryService {
 }
 
 fn recovery_to_proto(recovery::Recovery { at_ms, lost, of_catalog, losses }: recovery::Recovery) -> Recovery {
-    let losses =
-        losses.into_iter().map(|(table, recovery::Loss { restarted, written_ms, emptied, indexes, is_global })| Loss {
-            table,
-            restarted,
-            written_ms,
-            emptied,
-            indexes: indexes.into_iter().collect(),
-            is_global,
-        });
+    let losses = losses.into_iter().map(|(table, loss)| {
+        let recovery::Loss { restarted, written_ms, emptied, retired, indexes, is_global } = loss;
+        Loss { table, restarted, written_ms, emptied, retired, indexes: indexes.into_iter().collect(), is_global }
+    });
     Recovery { at_ms, lost: lost.into_iter().map(|node| node.0).collect(), of_catalog, losses: losses.collect() }
 }

@@ -62,6 +62,13 @@ fn describe_loss(loss: &Loss) -> Vec<String> {
         sentences
             .push(format!("ALL ITEMS in {} of its partitions are lost, because no replica survived", loss.emptied));
     }
+    if loss.retired > 0 {
+        sentences.push(format!(
+            "the stream records of {} of its former partitions are lost, including any that a trigger or Kinesis \
+             destination had not received",
+            loss.retired
+        ));
+    }
     if loss.restarted > 0 {
         let writes = match loss.written_ms {
             0 => "the latest writes".to_owned(),

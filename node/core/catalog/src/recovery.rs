@@ -65,6 +65,9 @@ pub struct Loss {
     pub written_ms: u64,
     /// The number of partitions with no surviving replica, which are now empty.
     pub emptied: u64,
+    /// The number of retired partitions with no surviving replica. They had no items, but stream records and changes
+    /// that triggers, indexes, regions or Kinesis destinations may not have received.
+    pub retired: u64,
     /// The names of the global indexes that may now be inconsistent with the table.
     pub indexes: BTreeSet<String>,
     /// Whether the table has replicas in other regions, which may now be inconsistent with it.
@@ -74,6 +77,12 @@ pub struct Loss {
 /// Returns the cluster's most recent recoveries from a lost majority, oldest first.
 pub fn recoveries(catalog: &Catalog) -> &[Recovery] {
     &catalog.membership.recoveries
+}
+
+/// Returns a number that changes with each recovery. What a task remembers about the state of partitions, such as a
+/// setting that they have acknowledged, is only valid while this number is the same.
+pub fn recovery_epoch(catalog: &Catalog) -> u64 {
+    recoveries(catalog).last().map_or(0, |recovery| recovery.at_ms)
 }
 
 /// Returns a hash of the times of all changes.
@@ -94,10 +103,14 @@ impl Recover {
     /// Returns the record of the possible data loss that this recovery would cause, without applying it.
     pub fn record(&self, catalog: &Catalog, at_ms: u64) -> Recovery {
         let mut losses: BTreeMap<String, Loss> = BTreeMap::new();
-        // A retired partition has no items to lose.
-        for (partition, survivor) in self.groups.iter().filter(|(id, _)| !Resizes(catalog).is_retired(**id)) {
+        for (partition, survivor) in &self.groups {
             let Some(owner) = catalog.partition(*partition).map(|partition| partition.table) else { continue };
             let Some(table) = catalog.owning_table(owner) else { continue };
+            // A retired partition has no items. Only that of a table has changes that others still need.
+            let is_retired = Resizes(catalog).is_retired(*partition);
+            if is_retired && (owner != table.id || survivor.is_some()) {
+                continue;
+            }
             let loss = losses.entry(table.name.clone()).or_default();
             let indexes = table.global_indexes.iter().filter(|index| owner == table.id || owner == index.id);
             loss.indexes.extend(indexes.map(|index| index.name.clone()));
@@ -108,6 +121,7 @@ impl Recover {
                     loss.written_ms = if loss.restarted == 0 { *written_ms } else { loss.written_ms.min(*written_ms) };
                     loss.restarted += 1;
                 }
+                None if is_retired => loss.retired += 1,
                 None => loss.emptied += 1,
             }
         }
@@ -185,12 +199,15 @@ fn recover_group(catalog: &mut Catalog, placer: &mut ReplicaPlacer, id: Partitio
 }
 
 /// Marks the partition's table as UPDATING, so that the table description is sent to all of the table's partitions
-/// again. A recovered partition may lack the description.
+/// again. A recovered partition may lack the description. A running creation or update gets a new version too, because
+/// it may already have passed that partition.
 fn resend_description(catalog: &mut Catalog, partition: &PartitionDescription) {
-    let active = catalog.owning_table(partition.table).filter(|table| table.status == TableStatus::Active);
-    if let Some(table) = active.map(|table| table.id).and_then(|id| catalog.tables.get_mut(&id)) {
+    let kept = catalog.owning_table(partition.table).filter(|table| table.status != TableStatus::Deleting);
+    if let Some(table) = kept.map(|table| table.id).and_then(|id| catalog.tables.get_mut(&id)) {
         let table = Arc::make_mut(table);
-        table.status = TableStatus::Updating;
+        if table.status == TableStatus::Active {
+            table.status = TableStatus::Updating;
+        }
         table.version += 1;
     }
 }

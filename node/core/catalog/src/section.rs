@@ -100,6 +100,7 @@ pub enum Event<'a> {
     /// The last stream of this deleted table has expired, and its partitions are removed.
     DeletedTableRemoved(TableId),
     /// The cluster was recovered from a lost majority (`stator recover`), so acknowledged writes may be lost.
+    /// A service must install again whatever it has stored in partitions: see `docs/design/services.md`.
     Recovered,
     /// The cluster became a clone (`stator clone`), which must stop all work that affects external systems.
     Cloned(&'a Stamp),

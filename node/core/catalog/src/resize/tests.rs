@@ -135,6 +135,8 @@ fn moving_or_recovering_a_retired_partition_does_not_route_to_it_again() {
     let recover = Recover { lost: [NodeId(3)].into(), groups: [(source, None)].into(), known_revision: 0 };
     done(&mut catalog, Change::Recover(Box::new(recover)));
     assert_eq!((routed(&catalog, table), catalog.partition(source)), (successors, None));
+    let loss = &crate::recovery::recoveries(&catalog)[0].losses["t"];
+    assert_eq!((loss.retired, loss.emptied), (1, 0));
 }
 
 #[test]

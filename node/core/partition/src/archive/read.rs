@@ -137,7 +137,8 @@ impl Read for DescribeArchiveLog {
         };
         let successors = resize::successors(state).iter().map(|one| (one.id, one.tokens)).collect();
         let (last_change, barrier_ms) = (state.last_change(), state.parts.archive.barrier_ms);
-        let has_intents = state.unfinished_transactions().any(|one| matches!(one, UnfinishedTransaction::Intent { .. }));
+        let has_intents =
+            state.unfinished_transactions().any(|one| matches!(one, UnfinishedTransaction::Intent { .. }));
         read.parts.archive = Some(Box::new(ArchiveLog { status, last_change, barrier_ms, has_intents, successors }));
     }
 

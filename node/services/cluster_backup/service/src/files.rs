@@ -86,7 +86,10 @@ pub(crate) async fn read_snapshot(
 }
 
 /// Reads the resolved times. A missing or unreadable file has none, so that no table counts as idle.
-pub(crate) async fn read_resolved_times(store: &Store, environment: &Environment) -> Result<ResolvedTimes, ArchiveError> {
+pub(crate) async fn read_resolved_times(
+    store: &Store,
+    environment: &Environment,
+) -> Result<ResolvedTimes, ArchiveError> {
     match read(store, environment, RESOLVED).await {
         Err(error) if error.is_permanent() => Ok(ResolvedTimes::default()),
         read => Ok(ResolvedTimes::decode(&read?.1).unwrap_or_default()),

@@ -236,7 +236,12 @@ fn no_snapshot(location: &str, reason: NoSnapshot) -> ArchiveError {
 
 /// Finds the latest intact state of `table` at or before `until_ms`. Never falls back to an earlier table of the same
 /// name. `lost` has the keys of the files that a copy has lost.
-async fn find_table(store: &Store, table: &TableDescription, until_ms: u64, lost: &[String]) -> Result<TableSource, ArchiveError> {
+async fn find_table(
+    store: &Store,
+    table: &TableDescription,
+    until_ms: u64,
+    lost: &[String],
+) -> Result<TableSource, ArchiveError> {
     let name = table.name.as_str();
     let mut histories = store.histories(Some(name)).await?.remove(name).unwrap_or_default();
     let (mut best, mut has_later_chain) = (None::<Restorable>, false);

@@ -10,7 +10,7 @@ use crate::{
 };
 use futures::future::{join, join_all, pending, select};
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, LinkedRegion, Outcome, Stamp, recovery::recoveries};
+use stator_catalog::{Catalog, LinkedRegion, Outcome, Stamp, recovery::recovery_epoch};
 use stator_cluster::{Deadline, Node};
 use stator_environment::RegionError;
 use stator_iam::{
@@ -77,7 +77,7 @@ pub(crate) struct Writer(OnceLock<u64>);
 impl Writer {
     fn change(&self, node: &Node, catalog: &Catalog, operation: Operation) -> ReplicationChange {
         let random = *self.0.get_or_init(|| node.environment().random.next_u64());
-        let writer = random ^ recoveries(catalog).last().map_or(0, |recovery| recovery.at_ms);
+        let writer = random ^ recovery_epoch(catalog);
         ReplicationChange { writer, operation }
     }
 

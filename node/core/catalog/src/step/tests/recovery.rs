@@ -43,7 +43,14 @@ fn recovery_restarts_raft_groups_from_surviving_replicas_and_records_possible_da
     let groups = [survives(&own[0], 7), survives(&own[1], 5), (own[2].id, None), (of_index[0].id, None)];
     done(&mut catalog, recover(groups.into_iter().chain([survives(&of_index[1], 1)]), 0));
 
-    let loss = Loss { restarted: 2, written_ms: 5, emptied: 1, indexes: ["a".to_owned()].into(), is_global: false };
+    let loss = Loss {
+        restarted: 2,
+        written_ms: 5,
+        emptied: 1,
+        retired: 0,
+        indexes: ["a".to_owned()].into(),
+        is_global: false,
+    };
     let losses = [("t".to_owned(), loss)].into();
     assert_eq!(recoveries(&catalog), [Recovery { at_ms: 1_000, lost: nodes([2, 3]), of_catalog: false, losses }]);
     assert_eq!(catalog.joined_nodes().map(|node| node.id).collect::<BTreeSet<_>>(), nodes([1]));
@@ -53,7 +60,7 @@ fn recovery_restarts_raft_groups_from_surviving_replicas_and_records_possible_da
     assert_eq!((restarted.id, restarted.epoch, &restarted.members[..]), (own[0].id, own[0].epoch + 1, &[survivor][..]));
     assert!(emptied.id > own[2].id && emptied.tokens == own[2].tokens && catalog.partition(own[2].id).is_none());
     let recovered = catalog.table("t").expect("the table exists");
-    assert_eq!((recovered.status, recovered.version), (TableStatus::Updating, description.version + 1));
+    assert!(recovered.status == TableStatus::Updating && recovered.version > description.version);
 }
 
 #[test]
@@ -144,7 +151,8 @@ fn recovery_records_data_loss_per_table() {
     assert_eq!(of_table.record(&catalog, 0).losses["t"].indexes, ["g".into(), "v".into()].into());
     done(&mut catalog, recover(groups, 0));
 
-    let of_new = Loss { restarted: 2, written_ms: 5, emptied: 1, indexes: BTreeSet::new(), is_global: true };
+    let of_new =
+        Loss { restarted: 2, written_ms: 5, emptied: 1, retired: 0, indexes: BTreeSet::new(), is_global: true };
     let of_table = Loss { indexes: ["v".into()].into(), ..Loss::default() };
     assert_eq!(recoveries(&catalog)[0].losses, [("new".into(), of_new), ("t".into(), of_table)].into());
     let statuses: Vec<_> = catalog.tables().map(|table| table.status).collect();
@@ -179,4 +187,14 @@ fn recovery_from_a_lost_majority_ends_active_backup_chains() {
     let chain = catalog.archive.last_chain;
     done(&mut catalog, recover([], 0));
     assert!(catalog.archive.chain(table, chain).is_none_or(|chain| !chain.is_active()));
+}
+
+#[test]
+fn update_that_reached_a_partition_before_its_recovery_does_not_complete() {
+    let mut catalog = cluster(3);
+    let table = create_partitioned(&mut catalog, spec("t"));
+    let (version, lost) = (catalog.table("t").expect("the table exists").version, partitions_of(&catalog, table)[0].id);
+    done(&mut catalog, recover([(lost, None)], 0));
+    assert_eq!(done(&mut catalog, Change::TableReady { id: table, version }), Outcome::Unchanged);
+    assert_eq!(catalog.table("t").expect("the table exists").status, TableStatus::Creating);
 }

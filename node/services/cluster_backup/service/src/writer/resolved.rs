@@ -64,7 +64,8 @@ fn positions(catalog: &Catalog, table: TableId, applied: &BTreeMap<ReplicaId, u6
     let partitions = catalog.routing().partitions(table).map(|partition| {
         let indexes: Vec<_> = voters(&partition.members).map(|(replica, _)| applied.get(&replica)).collect();
         let last = indexes.iter().copied().max().flatten()?;
-        (2 * indexes.iter().filter(|index| **index == Some(last)).count() > indexes.len()).then_some((partition.id, *last))
+        (2 * indexes.iter().filter(|index| **index == Some(last)).count() > indexes.len())
+            .then_some((partition.id, *last))
     });
     partitions.collect()
 }
@@ -134,7 +135,9 @@ impl Writer {
         let is_complete = files_ms.len() == chains.len();
         let catalog = self.node.catalog();
         times.tables.retain(|table, _| catalog.archive.recovery_days.contains_key(table));
-        times.tables.extend(files_ms.into_iter().map(|(id, files_ms)| (id, ResolvedTime { files_ms, resolved_ms: at_ms })));
+        times
+            .tables
+            .extend(files_ms.into_iter().map(|(id, files_ms)| (id, ResolvedTime { files_ms, resolved_ms: at_ms })));
         let lag_ms_max = 2 * self.archive.settings.interval.as_millis() as u64 + ROUND_MS_MAX;
         self.put(RESOLVED, ResolvedTimes { lag_ms_max, ..times }.encode().into(), BTreeSet::new()).await?;
         if is_complete {

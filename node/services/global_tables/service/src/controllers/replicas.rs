@@ -10,6 +10,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::{
     Catalog, Change, GlobalTable, GlobalTableChange, ReplicaStatus, TableDescription, TableStatus,
     global_table::{self, is_disassociating, is_leaving},
+    recovery::recovery_epoch,
 };
 use stator_changelog::SequenceNumber;
 use stator_cluster::{Node, PartitionOutcome};
@@ -74,8 +75,8 @@ type Feeds = PartitionOutcome<Option<Vec<RegionFeedStatus>>>;
 /// The replication configuration that a table's partitions have acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Receivers {
-    /// The version of the [`GlobalTable`] that was sent to the partitions.
-    version: u64,
+    /// The version of the [`GlobalTable`] that was sent to the partitions, and the [`recovery_epoch`] at that time.
+    version: (u64, u64),
     /// The regions that have received the initial copy of the table's items.
     backfilled: BTreeSet<RegionId>,
 }
@@ -122,8 +123,8 @@ impl Replicas {
         for (id, global) in catalog.regions().tables() {
             let Some(table) = catalog.table_by_id(id) else { continue };
             let needs_settings_sync = self.can_sync_settings(catalog, table);
-            let known =
-                self.state.lock().partitions.get(&id).filter(|known| known.version == global.version()).cloned();
+            let version = (global.version(), recovery_epoch(catalog));
+            let known = self.state.lock().partitions.get(&id).filter(|known| known.version == version).cloned();
             let is_serving = matches!(table.status, TableStatus::Active | TableStatus::Updating);
             let is_changing = leaves(global, own) || !creating(global, own).is_empty();
             if is_serving && (known.is_none() || is_changing || needs_settings_sync) {
@@ -178,7 +179,7 @@ impl Replicas {
         own: RegionId,
         global: GlobalTable,
     ) -> Result<(), Refusal> {
-        let version = global.version();
+        let version = (global.version(), recovery_epoch(&self.node.catalog()));
         let known = self.state.lock().partitions.get(&table.id).filter(|known| known.version == version).cloned();
         if known.is_none() {
             for replicate in replicate_commands(&global, own) {

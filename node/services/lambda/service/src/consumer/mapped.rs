@@ -5,12 +5,12 @@ use super::{
     session::{Session, SessionEnd, SessionError},
 };
 use stator_aws::arn::Owner;
-use stator_catalog::{MappingId, StreamLabel};
+use stator_catalog::{MappingId, StartingPosition, StreamLabel, recovery::recoveries};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     resize::Drain,
     streams::DescribeShards,
-    triggers::{DescribeTrigger, Trigger, TriggerChange, TriggerPosition},
+    triggers::{DescribeTrigger, StartTrigger, Trigger, TriggerChange, TriggerPosition},
 };
 use stator_jobs::PartitionLeader;
 use stator_lambda_state::{FunctionId, LambdaCatalog, Mapping, MappingState};
@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 /// Interval at which a successor of a split asks whether its predecessors have delivered all their records.
 const PREDECESSORS_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct MappedPartition<'a> {
     pub triggers: &'a Arc<Triggers>,
@@ -45,6 +46,7 @@ impl<'a> MappedPartition<'a> {
 
     /// Serves the mapping, whether enabled or disabled, until this leadership term ends.
     pub async fn serve(mut self) -> Result<(), SessionError> {
+        self.register_after_recovery().await?;
         if let Some(mapping) = self.current() {
             let (environment, replica) = (self.triggers.node.environment().clone(), self.leader.replica.clone());
             tokio::select! {
@@ -55,6 +57,24 @@ impl<'a> MappedPartition<'a> {
             self.skip_expired(&mapping).await?;
         }
         Box::pin(self.follow_mapping()).await
+    }
+
+    /// Registers the mapping in a partition that has lost it in `stator recover`. It reads all records that are left,
+    /// whatever its starting position was, because clients may have written since the recovery.
+    async fn register_after_recovery(&self) -> Result<(), SessionError> {
+        let (node, id) = (&self.triggers.node, self.mapping);
+        if recoveries(&node.catalog()).is_empty() || self.leader.ask(DescribeTrigger { mapping: id }).await?.is_some() {
+            return Ok(());
+        }
+        // The mapping is also missing after its deletion, which an outdated catalog would not show.
+        node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await.ok_or(SessionError::Unknown)?;
+        let Some(mapping) = self.current() else { return Ok(()) };
+        let (stream, is_disabled) = (mapping.stream, !mapping.runs());
+        self.leader
+            .ask(StartTrigger { mapping: id, stream, starting: StartingPosition::TrimHorizon, is_disabled })
+            .await?;
+        tracing::info!(mapping = %id, "registered an event source mapping again in a recovered partition");
+        Ok(())
     }
 
     /// Delivers records or rests, as the mapping's state in the catalog requires, until this leadership term ends.
