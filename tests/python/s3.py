@@ -137,8 +137,9 @@ class Proxy(http.server.ThreadingHTTPServer):
         lose: forwards the request, then closes the connection without a reply.
         halve: closes the connection in the middle of the reply.
         slow: waits for `seconds`, or until the fault ends, and then forwards the request.
+        unconditional: forwards the request without its header If-None-Match.
         """
-        assert kind in (*REFUSALS, "cut", "lose", "halve", "slow")
+        assert kind in (*REFUSALS, "cut", "lose", "halve", "slow", "unconditional")
         self.faults.append(Fault(kind, method, path, after, times, seconds, offset))
         return self.faults[-1]
 
@@ -172,6 +173,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if kind in REFUSALS:
             status, code, message = REFUSALS[kind]
             return self.reply(status, [], f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
+        if kind == "unconditional":
+            del self.headers["If-None-Match"]
         if kind == "slow":
             fault.ended.wait(fault.seconds)
         self.close_connection = kind in ("cut", "lose", "halve") or len(body) < length

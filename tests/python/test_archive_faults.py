@@ -10,6 +10,7 @@ import pytest
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
 
 import cluster as clusters
 from cluster import wait_until
@@ -100,6 +101,32 @@ def test_backup_and_restore_succeed_despite_transient_s3_faults(cluster, client,
     assert all(is_signed(*request) for request in proxy.requests)
     with proxy.fault("refuse", path="/data/"):
         assert "Access Denied" in stator(node, "archive", "verify", *files, exits=1, **CREDENTIALS)
+
+
+def test_server_that_ignores_conditional_writes_is_refused_until_it_honours_them(s3, tmp_path):
+    proxy, bucket, other = Proxy(s3), s3.bucket(), s3.bucket()
+    cluster = proxy.serve(clusters.started_nodes(tmp_path, 1, "--archive", f"s3://{bucket}"))
+    (node,), words = cluster.nodes, "ignores conditional writes"
+    try:
+        with proxy.fault("unconditional"):
+            client = clusters.start(cluster).client()
+            create_table(client, "orders")
+            wait_until(lambda: words in node.log.read_text(), description="the warning in the log")
+            assert words in warnings(node) and words in stator(node, "backup", "create", "orders", exits=1)
+            with pytest.raises(ClientError, match=words):
+                recover(client, "orders")
+            assert s3.keys(bucket) == ["stator-probe"]
+        back_up(node, "orders")
+        with proxy.fault("unconditional", path=f"/{other}/"):
+            assert words in stator(node, "archive", "copy", f"s3://{other}/copy", exits=1)
+            recover(client, "orders")
+            table = client.describe_table(TableName="orders")["Table"]["TableArn"]
+            export = client.export_table_to_point_in_time(TableArn=table, S3Bucket=other)["ExportDescription"]
+            failure = lambda: client.describe_export(ExportArn=export["ExportArn"])["ExportDescription"]
+            assert words in wait_until(lambda: failure().get("FailureMessage"), description="the export's failure")
+    finally:
+        cluster.kill()
+        proxy.close()
 
 
 @ON_ONE_NODE

@@ -49,6 +49,12 @@ pub trait Objects: Send + Sync + 'static {
     /// Writes a new object. Fails with [`ObjectError::AlreadyExists`] if the key exists.
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, ()>;
 
+    /// Checks that [`create`](Objects::create) refuses an existing key, which some S3 servers do not. May leave an
+    /// empty object at `key`. Fails with [`ObjectError::Denied`] if the store is unsuitable. A success is remembered.
+    fn check_create<'a>(&'a self, _key: &'a str) -> ObjectCall<'a, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Reads the byte `range` of an object. The result is shorter or empty if the object ends earlier. If `etag` is
     /// given and does not match, fails with [`ObjectError::Changed`].
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes>;

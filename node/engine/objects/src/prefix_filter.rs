@@ -52,6 +52,13 @@ impl Objects for PrefixFilter {
         })
     }
 
+    fn check_create<'a>(&'a self, key: &'a str) -> ObjectCall<'a, ()> {
+        Box::pin(async move {
+            self.check(key)?;
+            self.objects.check_create(key).await
+        })
+    }
+
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
         Box::pin(async move {
             self.check(key)?;

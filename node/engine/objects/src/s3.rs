@@ -82,7 +82,7 @@ impl S3 {
     pub fn objects(self: &Arc<S3>, location: &S3Location) -> S3Objects {
         let prefix = if location.folder.is_empty() { String::new() } else { format!("{}/", location.folder) };
         let bucket = Bucket { name: location.bucket.clone(), ..Bucket::default() };
-        S3Objects { server: self.clone(), bucket, prefix, region: Mutex::new(self.region.clone()) }
+        S3Objects::new(self, bucket, prefix)
     }
 }
 
@@ -143,9 +143,22 @@ pub struct S3Objects {
     prefix: String,
     /// The bucket's region. Starts as the configured region, and is updated if the server reports a different one.
     region: Mutex<String>,
+    /// Whether the server has refused a conditional write of an existing key.
+    has_conditional_writes: Mutex<bool>,
 }
 
 impl S3Objects {
+    fn new(server: &Arc<S3>, bucket: Bucket, prefix: String) -> S3Objects {
+        let region = Mutex::new(server.region.clone());
+        S3Objects { server: server.clone(), bucket, prefix, region, has_conditional_writes: Mutex::new(false) }
+    }
+
+    fn write_if_absent<'a>(&'a self, key: &'a str, body: Bytes) -> Request<'a> {
+        let mut request = self.write(key, body);
+        request.headers.push(("if-none-match", "*".to_owned()));
+        request
+    }
+
     fn write<'a>(&'a self, key: &'a str, body: Bytes) -> Request<'a> {
         let mut request = Request { body, ..Request::new(Method::PUT, key) };
         if let Some(key_id) = &self.bucket.kms {
@@ -195,9 +208,7 @@ impl Objects for S3Objects {
 
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, ()> {
         Box::pin(async move {
-            let mut request = self.write(key, bytes.clone());
-            request.headers.push(("if-none-match", "*".to_owned()));
-            let reply = self.send(&request).await?;
+            let reply = self.send(&self.write_if_absent(key, bytes.clone())).await?;
             match reply.status {
                 status if status.is_success() => Ok(()),
                 // After a retry, the existing object may come from our own earlier attempt, whose response was lost.
@@ -209,6 +220,29 @@ impl Objects for S3Objects {
                 StatusCode::PRECONDITION_FAILED => Err(ObjectError::AlreadyExists(self.name_of(key))),
                 _ => Err(reply.error(&self.name_of(key))),
             }
+        })
+    }
+
+    fn check_create<'a>(&'a self, key: &'a str) -> ObjectCall<'a, ()> {
+        Box::pin(async move {
+            if *self.has_conditional_writes.lock() {
+                return Ok(());
+            }
+            // The first write may create the object.
+            for _ in 0..2 {
+                let reply = self.send(&self.write_if_absent(key, Bytes::new())).await?;
+                if reply.status == StatusCode::PRECONDITION_FAILED {
+                    *self.has_conditional_writes.lock() = true;
+                    return Ok(());
+                } else if !reply.status.is_success() {
+                    return Err(reply.error(&self.name_of(key)));
+                }
+            }
+            Err(ObjectError::Denied(format!(
+                "the server of {} ignores conditional writes (If-None-Match), so two writers could overwrite each \
+                 other's files: use a server that supports them",
+                self.location()
+            )))
         })
     }
 
@@ -255,8 +289,7 @@ impl S3Buckets {
 impl Buckets for S3Buckets {
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
         check_bucket_name(&bucket.name)?;
-        let (server, region) = (self.server.clone(), Mutex::new(self.server.region.clone()));
-        let objects = Arc::new(S3Objects { server, bucket: bucket.clone(), prefix: String::new(), region });
+        let objects = Arc::new(S3Objects::new(&self.server, bucket.clone(), String::new()));
         Ok(match self.archive.as_ref().filter(|archive| archive.bucket.eq_ignore_ascii_case(&bucket.name)) {
             Some(archive) => Arc::new(PrefixFilter::new(objects, &archive.folder)),
             None => objects,

@@ -27,6 +27,8 @@ use stator_changelog::SequenceNumber;
 pub const CLAIM: &str = "stator-archive.json";
 /// The key of the object that lists the processes that may write to the archive.
 pub const LEASE: &str = "stator-lease.json";
+/// The key of the empty object with which nodes test the conditional writes of an S3 server.
+pub const PROBE: &str = "stator-probe";
 /// The key prefix of all manifests.
 pub const MANIFESTS: &str = "manifests/";
 

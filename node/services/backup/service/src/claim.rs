@@ -6,7 +6,10 @@
 
 use crate::{Archive, ArchiveError};
 use serde::{Deserialize, Serialize};
-use stator_archive::{FileError, Folder, layout::CLAIM};
+use stator_archive::{
+    FileError, Folder,
+    layout::{CLAIM, PROBE},
+};
 use stator_catalog::{AcceleratorView, archive::ArchiveChange};
 use stator_environment::ObjectError;
 
@@ -21,17 +24,21 @@ struct Claim {
 }
 
 impl Archive {
-    /// Checks that the object store is reachable and is this cluster's archive. If no cluster owns it yet, marks this
-    /// cluster as its owner. Call this before treating a file as missing.
+    /// Checks that the object store is reachable, suitable and this cluster's archive. If no cluster owns it yet, marks
+    /// this cluster as its owner. Call this before treating a file as missing.
     pub async fn check(&self) -> Result<(), ArchiveError> {
         let catalog = self.tables.catalog();
         if self.is_default && AcceleratorView(&catalog).storage_nodes().count() > 1 {
             return Err(ArchiveError::NotSet);
         }
         let another = || ArchiveError::Mismatch { location: self.store.objects.location() };
-        let stored = match self.claim().await? {
+        let stored = self.claim().await?;
+        if stored.is_none() && catalog.archive.has_files() {
+            return Err(another());
+        }
+        self.store.objects.check_create(PROBE).await?;
+        let stored = match stored {
             Some(stored) => stored,
-            None if catalog.archive.has_files() => return Err(another()),
             None => self.write_claim().await?,
         };
         let claim = u128::from_str_radix(&stored.claim, 16).map_err(|_| another())?;
@@ -41,10 +48,11 @@ impl Archive {
         if self.tables.catalog().archive.claim == Some(claim) { Ok(()) } else { Err(another()) }
     }
 
-    /// Checks that the archive's object store is reachable and not owned by another cluster, without writing to it.
-    /// Used before the archive is first needed.
+    /// Checks that the archive's object store is reachable, has conditional writes and is not owned by another cluster,
+    /// without claiming it. Used before the archive is first needed.
     pub async fn probe(&self) -> Result<(), ArchiveError> {
-        self.claim().await.map(drop)
+        self.claim().await?;
+        Ok(self.store.objects.check_create(PROBE).await?)
     }
 
     /// Fails if the archive is encrypted but this node was started without a key, so that it never stores items

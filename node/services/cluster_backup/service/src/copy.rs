@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stator_admin_common::{CATALOG_TIMEOUT, change_catalog};
 use stator_archive::{
     File, FileError, Folder, Manifest,
-    layout::{CLAIM, LEASE, MANIFESTS, is_base_manifest},
+    layout::{CLAIM, LEASE, MANIFESTS, PROBE, is_base_manifest},
 };
 use stator_backup_service::{Archive, ArchiveError, DIVERGED_MARKERS, Store, unused_files};
 use stator_catalog::{Catalog, JobId};
@@ -134,7 +134,9 @@ pub(crate) fn check_separate(target: &str, archive: &str, data: &Path) -> Result
 pub(crate) async fn prepare(source: &Store, target: &Store) -> Result<(), ArchiveError> {
     let claim = get_optional(source, CLAIM).await?.ok_or_else(|| unreadable(CLAIM, damaged("the file is missing")))?;
     let listed = target.objects.list("", None).await?;
-    if listed.iter().all(|object| object.key == MARKER) {
+    if listed.iter().all(|object| object.key == MARKER || object.key == PROBE) {
+        // The copy may become an archive.
+        target.objects.check_create(PROBE).await?;
         write_marker(target, &Marker::default()).await?;
         target.objects.put(CLAIM, claim).await?;
     }

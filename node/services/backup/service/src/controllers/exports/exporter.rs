@@ -114,6 +114,7 @@ impl Exporter {
     ) -> Result<ExportStep, ExportStepError> {
         if export.files.is_empty() {
             self.bucket.put(&manifest::started_key(export), Bytes::new()).await?;
+            self.bucket.check_create(&manifest::started_key(export)).await?;
         }
         if export.files.len() >= DATA_FILES_MAX {
             return Err(ExportStepError::Permanent(format!("an export has at most {DATA_FILES_MAX} data files")));
