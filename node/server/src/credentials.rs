@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const FOLDER: &str = "tls";
+pub(crate) const FOLDER: &str = "tls";
 const CA_CERT_FILE: &str = "ca.pem";
 /// Holds the node's certificate followed by its private key, so that both are replaced atomically.
 const NODE_CERT_FILE: &str = "node.pem";

@@ -1,13 +1,17 @@
 //! Encryption at rest on a node: unlocks the data keys at the start, and keeps the files encrypted with the current
 //! one. See `docs/design/encryption.md`.
 
+mod erasure;
 pub mod files;
 mod key_server;
 mod master_key;
+mod old_keys;
 mod rewriter;
 #[cfg(test)]
 mod tests;
 
+pub use erasure::CatalogFiles;
+pub use old_keys::{keys_for_clone, rewrite_clone};
 pub(crate) use rewriter::{Rewriter, RewriterDeps};
 
 use crate::{

@@ -2,7 +2,8 @@
 //! cluster.
 //!
 //! The command copies the Raft log and the rows, and runs a node on the copy without a network and without background
-//! jobs. It writes the identity file last, so `stator start` refuses the result of an interrupted run.
+//! jobs. It then rewrites the files that have the original's earlier catalog or its data keys. It writes the identity
+//! file last, so `stator start` refuses the result of an interrupted run.
 
 mod files;
 mod summary;
@@ -22,7 +23,7 @@ use stator_format::CLUSTER_FORMAT;
 use stator_item::NodeId;
 use stator_server::{
     credentials::CredentialFiles,
-    encryption::unlock,
+    encryption::{CatalogFiles, keys_for_clone, rewrite_clone, unlock},
     error::ServerError,
     identity::{Identity, IdentityFile, Membership, State},
     shutdown::failed,
@@ -57,7 +58,8 @@ pub fn run(CloneSettings { from, to, key }: &CloneSettings) -> Result<(), Server
     let identity = Identity { directory, starts: starts + 1, member: Some(member.clone()) };
 
     output::line(&format!("copying {} to {}", text::path(from), text::path(to)));
-    let cloned = files::copy_data(from, &target).and_then(|()| {
+    let key_file = serving_runtime(THREADS)?.block_on(keys_for_clone(&encryption, key))?;
+    let cloned = files::copy_data(from, &target, key_file.as_deref()).and_then(|()| {
         output::line("giving the copy a new identity");
         serving_runtime(THREADS)?.block_on(convert(&target, &encryption, &identity, &member))
     });
@@ -78,11 +80,16 @@ async fn convert(
     credentials.bootstrap(&member.cluster_name(), member.node())?;
     let new_identity = NewIdentity { cluster_id: member.cluster, authority: credentials.read_ca()? };
     let mut registry = Registry::default();
-    let deps = open(target, encryption, identity, member, &mut registry)?;
-    let (rows, mut failure) = (deps.rows.clone(), deps.failure.subscribe());
+    let (deps, files) = open(target, encryption, identity, member, &mut registry)?;
+    let mut failure = deps.failure.subscribe();
     let work = async {
         let node = start_as_sole_voter(deps, &mut registry).await?;
         let original = clone::reset_identity(&node, new_identity).await?;
+        // Otherwise the log could not be replaced, and the command would wait for ever.
+        if files.rows.is_nearly_full() {
+            return Err(not_erased("the disk is nearly full"));
+        }
+        files.erase_deleted_secrets(&node, Duration::ZERO).await.map_err(not_erased)?;
         node.close().await;
         Ok::<_, ServerError>(original)
     };
@@ -93,9 +100,14 @@ async fn convert(
     };
     // Flush the storage engine to disk, so that the clone's next start never sees the original cluster's catalog, even
     // before it has replayed its Raft log.
-    tokio::task::block_in_place(|| Rows::flush(&*rows))?;
+    tokio::task::block_in_place(|| Rows::flush(&*files.rows))?;
+    tokio::task::block_in_place(|| rewrite_clone(target.path(), &files, encryption)).map_err(not_erased)?;
     credentials.remove_ca_key()?;
     Ok(original)
+}
+
+fn not_erased(reason: impl std::fmt::Display) -> ServerError {
+    ServerError::Stopped(format!("cannot erase the original's secrets in the copy: {reason}"))
 }
 
 fn open(
@@ -104,11 +116,12 @@ fn open(
     identity: &Identity,
     member: &Membership,
     registry: &mut Registry,
-) -> Result<NodeDeps, ServerError> {
+) -> Result<(NodeDeps, CatalogFiles), ServerError> {
     let storage = stator_storage::Settings { encryption: encryption.clone(), ..Default::default() };
     let (environment, storage) = (Environment::system(), storage.for_disk(target.path()));
     let log = FileLog::open(&target.log_path(), &storage, LogMetrics::new(registry))?;
     let rows = RocksRows::open(&target.rows_path(), &storage)?;
+    let files = CatalogFiles { rows: Arc::new(rows), log: Arc::new(log), log_path: target.log_path() };
     let transport_identity = stator_transport::Identity {
         cluster: member.cluster_name(),
         node: member.node(),
@@ -127,7 +140,7 @@ fn open(
         ..NodeInfo::default()
     };
     let settings = AllSettings::default();
-    Ok(NodeDeps {
+    let deps = NodeDeps {
         node: member.node(),
         start,
         bootstrap_identity: None,
@@ -135,13 +148,14 @@ fn open(
         environment,
         network: Arc::new(IsolatedNetwork(network.clone())),
         regions: network,
-        rows: Arc::new(rows),
-        log: Arc::new(log),
+        rows: files.rows.clone(),
+        log: files.log.clone(),
         settings: settings.cluster,
         replica_settings: settings.replica,
         consensus_settings: settings.consensus,
         failure: Arc::new(watch::Sender::new(None)),
-    })
+    };
+    Ok((deps, files))
 }
 
 async fn start_as_sole_voter(deps: NodeDeps, registry: &mut Registry) -> Result<Arc<Node>, ServerError> {

@@ -72,6 +72,8 @@ pub struct Catalog {
     /// The random id of each node's running process. The backup archive's lease file lists the ids that may write to
     /// the archive.
     pub archive_sessions: BTreeMap<NodeId, u64>,
+    /// See [`last_secret_deletion`](crate::deleted_secrets::last_secret_deletion).
+    pub(crate) last_secret_deletion: u64,
     pub(crate) membership: Membership,
     pub(crate) ca: CaState,
     pub(crate) per_table: PerTable,

@@ -132,6 +132,7 @@ records! {
     29 ResizeRecord "catalog's splits and merges" { placement.resizes: crate::resize::ResizeState },
     30 Hold "catalog's maintenance hold" { membership.hold_until_ms: Option<u64> },
     33 Builds "catalog's partition builds" { per_table.builds: BTreeMap<TableId, Arc<crate::loading::Builds>> },
+    45 SecretDeletion "catalog's last deletion of a secret" { last_secret_deletion: u64 },
 }
 
 impl Catalog {

@@ -20,6 +20,7 @@ pub mod clone;
 pub mod cluster;
 pub mod codec;
 pub mod decommission;
+pub mod deleted_secrets;
 pub mod encryption;
 pub mod global_table;
 pub mod hold;

@@ -4,7 +4,10 @@
 //! not depend on any service. Each payload carries its section's functions. Only decoding looks up a section by number,
 //! and it fails unless the process has [registered](register) that section.
 
-use crate::{Catalog, CatalogRefusal, Change, Outcome, Stamp, TableDescription, archive::ChainId, loading::NewTable};
+use crate::{
+    Catalog, CatalogRefusal, Change, Outcome, Stamp, TableDescription, archive::ChainId, deleted_secrets::Secrets,
+    loading::NewTable,
+};
 use bytes::Bytes;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -34,6 +37,9 @@ pub trait Section: Data + Default + Record {
     /// The number that identifies this service's state in Raft logs and snapshots: at least [`NUMBER_MIN`], unique, and
     /// never reused.
     const NUMBER: u8;
+    /// Lists the secrets in this state, such as keys and passwords. Nodes erase each from their files once a change has
+    /// deleted or replaced it. A section with a [`Secret`](crate::Secret) must set this.
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = None;
     /// The commands that change this service's state. See [`Change::of`].
     type Change: Data;
     /// The service-specific results of a change, or [`Unused`]. See [`Outcome::of`].
@@ -143,7 +149,9 @@ pub(crate) const REFUSAL: usize = 2;
 
 /// The functions of a [`Section`], wrapped to take type-erased values.
 pub struct Vtable {
-    number: u8,
+    pub(crate) number: u8,
+    pub(crate) has_secrets: bool,
+    pub(crate) add_secrets: fn(&Payload, &mut Secrets),
     codecs: [Codec; 3],
     pub(crate) encode_state: fn(&Payload) -> Vec<u8>,
     decode_state: fn(&[u8]) -> Result<Payload, FormatError>,
@@ -174,6 +182,8 @@ impl Vtable {
     pub const fn of<S: Section>() -> Vtable {
         Vtable {
             number: S::NUMBER,
+            has_secrets: S::SECRETS.is_some(),
+            add_secrets: |state, secrets| S::SECRETS.into_iter().for_each(|add| add(state.typed(), secrets)),
             codecs: [Codec::of::<S, S::Change>(), Codec::of::<S, S::Outcome>(), Codec::of::<S, S::Refusal>()],
             encode_state: |state| stator_format::encode(state.typed::<S>(), 256),
             decode_state: |bytes| stator_format::decode::<S>(bytes).map(Payload::new::<S, _>),
@@ -236,6 +246,11 @@ impl Payload {
 
     fn typed<T: Data>(&self) -> &T {
         self.get().expect("each section number belongs to one section type")
+    }
+
+    /// Returns whether both are clones of one value, and neither has been modified.
+    pub(crate) fn is_shared_with(&self, other: &Payload) -> bool {
+        Arc::ptr_eq(&self.value, &other.value)
     }
 
     /// Returns the value for modification, after copying it if it is shared.

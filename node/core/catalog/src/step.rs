@@ -19,7 +19,10 @@ pub(crate) mod tests;
 mod time_to_live;
 mod vector_indexes;
 
-use crate::{AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp, section::has_access_key};
+use crate::{
+    AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp, deleted_secrets::SecretHolders,
+    section::has_access_key,
+};
 pub(crate) use tables::begin_deletion;
 
 /// Maximum number of `Change::Once` outcomes kept to deduplicate retries. The limit exceeds the number of catalog
@@ -33,6 +36,7 @@ impl Catalog {
         if self.identity.is_none() && !matches!(change, Change::InitCluster { .. }) {
             return Err(CatalogRefusal::NotInitialised);
         }
+        let holders = SecretHolders::of(self);
         let outcome = match change {
             Change::Once { id, change } => return self.once(id, *change, at),
             Change::InitCluster { identity, node } => self.init_cluster(identity, node, at),
@@ -94,7 +98,7 @@ impl Catalog {
             Change::Resize(change) => change.apply(self),
         };
         self.remove_empty_sections();
-        outcome.inspect(|outcome| reconcile(self, outcome, at))
+        outcome.inspect(|outcome| reconcile(self, outcome, holders, at))
     }
 
     /// Applies a change unless an attempt with the same id was already applied. Refusals are not recorded, because they
@@ -115,7 +119,7 @@ impl Catalog {
 }
 
 /// If a change had an effect, advances the revision and applies the automatic updates that any change may trigger.
-fn reconcile(catalog: &mut Catalog, outcome: &Outcome, at: &Stamp) {
+fn reconcile(catalog: &mut Catalog, outcome: &Outcome, holders: SecretHolders, at: &Stamp) {
     if *outcome == Outcome::Unchanged {
         return;
     }
@@ -125,6 +129,7 @@ fn reconcile(catalog: &mut Catalog, outcome: &Outcome, at: &Stamp) {
     crate::anti_entropy::reconcile(catalog);
     authority::reconcile(catalog, at);
     crate::archive::reconcile(catalog, at);
+    holders.record_deletions(catalog);
 }
 
 pub(crate) fn done_if(changed: bool) -> Outcome {

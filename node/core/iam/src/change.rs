@@ -6,7 +6,7 @@ use crate::{
     state::references,
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, section::Section};
+use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, deleted_secrets::Secrets, section::Section};
 
 /// A change of the IAM section. It names an existing entity by its unique id, so that it cannot affect an entity that
 /// was created under the same name after the request was authorized. The proposer validates names and documents.
@@ -37,6 +37,9 @@ pub enum IamChange {
 
 impl Section for Iam {
     const NUMBER: u8 = 104;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        state.entities().flat_map(Entity::keys).for_each(|key| secrets.add(&key.secret));
+    });
     type Change = IamChange;
     /// The number of the version that [`Update::AddVersion`] created.
     type Outcome = u32;

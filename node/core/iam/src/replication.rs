@@ -24,6 +24,7 @@ use crate::{Iam, adoption};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, LinkedRegion, Outcome, Stamp,
+    deleted_secrets::Secrets,
     section::{Event, Section, Unused},
 };
 use std::{
@@ -172,6 +173,11 @@ fn invalid(message: &str) -> CatalogRefusal {
 
 impl Section for Replication {
     const NUMBER: u8 = 110;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        let transfers = state.transfers.values().map(|(_, registers)| registers);
+        let registers = transfers.chain([&state.registers]).flat_map(|registers| registers.values());
+        registers.flat_map(|register| register.keys()).for_each(|key| secrets.add(&key.secret));
+    });
     type Change = ReplicationChange;
     type Outcome = Unused;
     type Refusal = Unused;

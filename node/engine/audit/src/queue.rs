@@ -66,7 +66,7 @@ impl Audit {
         let registry = registry.sub_registry_with_prefix("stator_audit");
         let chosen = json!({ "reads": settings.reads, "writes": settings.writes, "required": settings.is_required });
         let audit = Arc::new(Audit {
-            settings,
+            settings: Settings { encryption: settings.encryption.for_audit_log(), ..settings },
             environment,
             queue: Mutex::default(),
             changed: Condvar::new(),

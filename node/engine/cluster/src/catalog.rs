@@ -3,6 +3,7 @@
 
 mod client;
 mod copy;
+pub mod erasure;
 mod messages;
 mod poller;
 mod state_machine;

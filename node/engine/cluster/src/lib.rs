@@ -48,7 +48,7 @@ mod watchdog;
 
 pub use accelerators::Accelerators;
 pub use access::PartitionLocator;
-pub use catalog::{ReplicaReport, Report, stored_catalog};
+pub use catalog::{ReplicaReport, Report, erasure, stored_catalog};
 pub use decommission::decommission;
 pub use error::{ChangeError, ClusterError};
 pub use impairments::{Impairment, Impairments};

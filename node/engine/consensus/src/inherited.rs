@@ -59,10 +59,17 @@ impl Group {
     /// Purges at least the first entries of the log, so that every member that is added later gets a snapshot. The
     /// state must be durable beyond the first entry.
     pub async fn purge_log_start(&self, within: Duration) -> Result<(), ConsensusError> {
+        self.purge_log_up_to(1, within).await
+    }
+
+    /// Purges the log at least up to `index`, which must be durable in the state. Followers that lack these entries get
+    /// a snapshot.
+    pub async fn purge_log_up_to(&self, index: u64, within: Duration) -> Result<(), ConsensusError> {
         let environment = &self.0.node.environment;
         let purge = async {
             loop {
-                if self.0.read(|raft| raft.purged()).ok_or(ConsensusError::Stopped)?.is_some() {
+                let purged = self.0.read(|raft| raft.purged()).ok_or(ConsensusError::Stopped)?;
+                if purged.is_some_and(|purged| purged.index >= index) {
                     return Ok(());
                 }
                 maintenance::purge(&self.0, Pressure::High);

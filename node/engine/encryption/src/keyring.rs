@@ -6,14 +6,14 @@ use crate::{
     key::{KEY_BYTES, SALT_BYTES, fill_random},
 };
 use parking_lot::RwLock;
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 use zeroize::Zeroizing;
 
-/// Size of an encoded data key with its id.
-const ENTRY_BYTES: usize = 4 + KEY_BYTES;
+/// Size of an encoded data key with its purpose and id.
+const ENTRY_BYTES: usize = 1 + 4 + KEY_BYTES;
 
 /// The id of a data key. It is random, so that a file of another node is reported as such instead of as damaged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct KeyId(pub u32);
 
 impl fmt::Display for KeyId {
@@ -22,40 +22,80 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// All data keys that a data directory has ever had. The newest one encrypts new files.
-#[derive(Clone, Debug)]
-pub struct DataKeys {
-    older: Vec<(KeyId, Arc<Key>)>,
-    current: (KeyId, Arc<Key>),
+/// What a data key encrypts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Purpose {
+    /// Everything but the audit log. Such a key is dropped once no file uses it.
+    #[default]
+    Files,
+    /// The audit log. Such a key is kept, because copies of the log need it.
+    Audit,
 }
 
+const PURPOSES: [Purpose; 2] = [Purpose::Files, Purpose::Audit];
+
+#[derive(Clone, Debug)]
+struct DataKey {
+    purpose: Purpose,
+    id: KeyId,
+    key: Arc<Key>,
+}
+
+/// The data keys of a data directory, oldest first. The newest one of each purpose encrypts new data.
+#[derive(Clone, Debug)]
+pub struct DataKeys(Vec<DataKey>);
+
 impl DataKeys {
-    /// Generates the first data key.
+    /// Generates the first data keys.
     pub fn generate() -> DataKeys {
-        DataKeys { older: Vec::new(), current: (random_id(), Arc::new(Key::generate())) }
+        DataKeys(Vec::new()).rotated()
     }
 
-    /// Returns these keys and a new current key.
+    /// Returns these keys and new current keys.
     #[must_use]
     pub fn rotated(&self) -> DataKeys {
-        let mut id = random_id();
-        while self.get(id).is_some() {
-            id = random_id();
+        let mut keys = self.clone();
+        for purpose in PURPOSES {
+            let mut id = random_id();
+            while keys.get(id).is_some() {
+                id = random_id();
+            }
+            keys.0.push(DataKey { purpose, id, key: Arc::new(Key::generate()) });
         }
-        DataKeys { older: self.all().cloned().collect(), current: (id, Arc::new(Key::generate())) }
+        keys
     }
 
-    fn all(&self) -> impl DoubleEndedIterator<Item = &(KeyId, Arc<Key>)> {
-        self.older.iter().chain([&self.current])
+    /// Returns the keys that encrypt no new files, without those of the audit log.
+    pub fn old_file_keys(&self) -> BTreeSet<KeyId> {
+        let current = self.current(Purpose::Files).map(|key| key.id);
+        self.0.iter().filter(|key| key.purpose == Purpose::Files && Some(key.id) != current).map(|key| key.id).collect()
+    }
+
+    /// Returns these keys without those of `unused` that are among the [old ones](DataKeys::old_file_keys).
+    #[must_use]
+    pub fn without(&self, unused: &BTreeSet<KeyId>) -> DataKeys {
+        let old = self.old_file_keys();
+        DataKeys(self.0.iter().filter(|key| !(old.contains(&key.id) && unused.contains(&key.id))).cloned().collect())
+    }
+
+    /// Returns only the keys that encrypt new data.
+    #[must_use]
+    pub fn only_current(&self) -> DataKeys {
+        DataKeys(PURPOSES.into_iter().filter_map(|purpose| self.current(purpose)).cloned().collect())
+    }
+
+    fn current(&self, purpose: Purpose) -> Option<&DataKey> {
+        self.0.iter().rfind(|key| key.purpose == purpose)
     }
 
     fn get(&self, id: KeyId) -> Option<&Arc<Key>> {
-        self.all().rfind(|(other, _)| *other == id).map(|(_, key)| key)
+        self.0.iter().rfind(|key| key.id == id).map(|key| &key.key)
     }
 
     pub(crate) fn encode(&self) -> Zeroizing<Vec<u8>> {
-        let mut bytes = Zeroizing::new(Vec::with_capacity((self.older.len() + 1) * ENTRY_BYTES));
-        for (id, key) in self.all() {
+        let mut bytes = Zeroizing::new(Vec::with_capacity(self.0.len() * ENTRY_BYTES));
+        for DataKey { purpose, id, key } in &self.0 {
+            bytes.push(*purpose as u8);
             bytes.extend_from_slice(&id.0.to_le_bytes());
             bytes.extend_from_slice(key.as_bytes());
         }
@@ -64,12 +104,12 @@ impl DataKeys {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<DataKeys> {
         let entries = bytes.chunks(ENTRY_BYTES).map(|entry| {
-            let (id, key) = entry.split_first_chunk::<4>()?;
-            Some((KeyId(u32::from_le_bytes(*id)), Arc::new(Key::from_bytes(key)?)))
+            let (&[purpose, id @ ..], key) = entry.split_first_chunk::<5>()?;
+            let (purpose, id) = (*PURPOSES.get(usize::from(purpose))?, KeyId(u32::from_le_bytes(id)));
+            Some(DataKey { purpose, id, key: Arc::new(Key::from_bytes(key)?) })
         });
-        let mut older = entries.collect::<Option<Vec<_>>>()?;
-        let current = older.pop()?;
-        Some(DataKeys { older, current })
+        let keys = DataKeys(entries.collect::<Option<_>>()?);
+        PURPOSES.into_iter().all(|purpose| keys.current(purpose).is_some()).then_some(keys)
     }
 }
 
@@ -83,12 +123,18 @@ fn random_id() -> KeyId {
 ///
 /// Plain data stays readable when encryption is on, because files are rewritten only gradually.
 #[derive(Clone, Default, Debug)]
-pub struct Encryption(Option<Arc<RwLock<DataKeys>>>);
+pub struct Encryption(Option<Arc<RwLock<DataKeys>>>, Purpose);
 
 impl Encryption {
     /// Returns a handle that encrypts with `keys`, which must already be durable.
     pub fn new(keys: DataKeys) -> Encryption {
-        Encryption(Some(Arc::new(RwLock::new(keys))))
+        Encryption(Some(Arc::new(RwLock::new(keys))), Purpose::Files)
+    }
+
+    /// Returns a handle that encrypts with the keys of the audit log.
+    #[must_use]
+    pub fn for_audit_log(&self) -> Encryption {
+        Encryption(self.0.clone(), Purpose::Audit)
     }
 
     /// Returns whether new data is encrypted.
@@ -101,17 +147,16 @@ impl Encryption {
         self.0.as_ref().map(|keys| keys.read().clone())
     }
 
-    /// Replaces the data keys by the result of [`DataKeys::rotated`], which must already be durable. Does nothing if
-    /// encryption is off.
-    pub fn set_keys(&self, rotated: DataKeys) {
+    /// Replaces the data keys. The new ones must already be durable. Does nothing if encryption is off.
+    pub fn set_keys(&self, new_keys: DataKeys) {
         if let Some(keys) = &self.0 {
-            *keys.write() = rotated;
+            *keys.write() = new_keys;
         }
     }
 
     /// Returns the id of the key that encrypts new data, or `None` if encryption is off.
     pub fn current_key(&self) -> Option<KeyId> {
-        self.0.as_ref().map(|keys| keys.read().current.0)
+        self.0.as_ref()?.read().current(self.1).map(|key| key.id)
     }
 
     /// Returns whether a file with this data key (`None` for a plain file) should be rewritten.
@@ -120,7 +165,7 @@ impl Encryption {
     }
 
     fn current(&self) -> Option<(KeyId, Arc<Key>)> {
-        self.0.as_ref().map(|keys| keys.read().current.clone())
+        self.0.as_ref()?.read().current(self.1).map(|key| (key.id, key.key.clone()))
     }
 
     fn key(&self, id: KeyId) -> Result<Arc<Key>, EncryptionError> {

@@ -87,6 +87,18 @@ fn rotation_reaches_all_clones_and_keeps_old_values_readable() {
 }
 
 #[test]
+fn dropping_old_keys_keeps_only_the_audit_log_readable() {
+    let files = encryption();
+    let sealed = [files.seal("a", b"file"), files.for_audit_log().seal("a", b"line")];
+    let readable =
+        |keys: DataKeys| sealed.each_ref().map(|value| Encryption::new(keys.clone()).open("a", value).is_ok());
+    let rotated = files.keys().expect("encryption is on").rotated();
+    assert_eq!(readable(rotated.without(&Default::default())), [true, true]);
+    assert_eq!(readable(rotated.without(&rotated.old_file_keys())), [false, true]);
+    assert_eq!(readable(rotated.only_current()), [false, false]);
+}
+
+#[test]
 fn encryption_that_is_off_copies_plain_values_and_refuses_sealed_ones() {
     let off = Encryption::default();
     assert_eq!(off.seal("a", b"value"), b"value");

@@ -65,6 +65,7 @@ struct Database {
     layout: Mutex<Layout>,
     /// The encrypting environment. With encryption off, RocksDB uses its default environment.
     env: Option<Env>,
+    file_keys: Mutex<rewrite::FileKeys>,
     /// The options of each column family's sorted files, created on first use.
     file_options: [OnceLock<Arc<Options>>; 3],
     durable: ReadOptions,
@@ -96,6 +97,7 @@ impl RocksRows {
     pub fn open(directory: &Path, settings: &Settings) -> Result<RocksRows, DiskError> {
         let budget = Budget::new(settings);
         let families = FAMILIES.map(|family| (name(family), options::family(&budget, settings, family)));
+        rewrite::remove_outdated_metadata(directory, &settings.encryption)?;
         let env = ffi::encrypted_env(&settings.encryption);
         let db = DB::open_cf_with_opts(&options::database(&budget, settings, env.as_ref()), directory, families);
         let db = db.map_err(|error| rocksdb_error("open the RocksDB database", &error))?;
@@ -110,6 +112,7 @@ impl RocksRows {
             settings: settings.clone(),
             layout: Mutex::new(Layout::initial(settings)),
             env,
+            file_keys: Mutex::default(),
             file_options: Default::default(),
             durable,
             in_memory: read_options(MaxReadTier::Memory),

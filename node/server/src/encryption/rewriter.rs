@@ -2,8 +2,9 @@
 //! rotates keys, and reports the node's status to the catalog.
 
 use super::{
-    files,
+    CatalogFiles, files,
     master_key::{check_rotation, seal_keys},
+    old_keys,
 };
 use crate::{access_key, audit, credentials, identity, objects, settings::encryption::EncryptionSettings};
 use prometheus_client::{
@@ -25,6 +26,7 @@ use stator_environment::{BoxFuture, Priority, Rows};
 use stator_proto::admin::{NodeEncryption, node_encryption::State};
 use stator_storage::{FileLog, RocksRows, read_key_file, save_key_file};
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
@@ -39,6 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks while only plain exports and backups remain, which can take weeks.
 const OBJECTS_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+const KEY_REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The size of the pieces in which rewritten bytes are charged to the budget for background I/O.
 const THROTTLE_BYTES: usize = 1 << 20;
 /// The value of a size's gauge until the files have been measured, because 0 means that the work is complete.
@@ -49,6 +52,7 @@ stator_environment::metrics! {
         enabled: Gauge => "1 if the node encrypts its files, otherwise 0",
         plain_bytes: Gauge => "Size of the files that are not encrypted yet, in bytes; -1 until it is measured",
         old_key_bytes: Gauge => "Size of the files that still have an older data key, in bytes; -1 until measured",
+        old_keys: Gauge => "Number of earlier data keys that the key file still has, apart from those of the audit log",
         rewritten_bytes: Counter => "Size of the files that were rewritten with the current data key, in bytes",
         rotations: Counter => "Rotations of the master key or the data key",
         errors: Counter => "Failed rotations and failed attempts to rewrite a file",
@@ -67,6 +71,12 @@ pub(crate) struct RewriterDeps {
     pub audit: Arc<Audit>,
 }
 
+impl RewriterDeps {
+    fn catalog_files(&self) -> CatalogFiles {
+        CatalogFiles { rows: self.rows.clone(), log: self.log.clone(), log_path: self.log_path.clone() }
+    }
+}
+
 pub(crate) struct Rewriter {
     deps: RewriterDeps,
     metrics: Metrics,
@@ -74,7 +84,9 @@ pub(crate) struct Rewriter {
     measured: watch::Sender<Option<(KeyId, Backlog)>>,
     /// The latest result of [`Rewriter::plain_object_bytes`].
     object_bytes: parking_lot::Mutex<Option<u64>>,
-    /// Held during a rotation.
+    /// The data keys that were old at the start. Only these can be removed, because RocksDB keeps its manifest open.
+    removable_keys: BTreeSet<KeyId>,
+    /// Held while the key file is changed.
     rotating: Mutex<()>,
     rotated: Notify,
 }
@@ -99,7 +111,11 @@ impl Rewriter {
             metrics.plain_bytes.set(NOT_MEASURED);
             metrics.old_key_bytes.set(NOT_MEASURED);
         }
+        let removable_keys = deps.encryption.keys().map(|keys| keys.old_file_keys()).unwrap_or_default();
+        metrics.old_keys.set(removable_keys.len() as i64);
+        deps.node.run("secret erasure", deps.catalog_files().run(deps.node.clone()));
         let rewriter = Arc::new(Rewriter {
+            removable_keys,
             deps,
             metrics,
             measured,
@@ -127,11 +143,16 @@ impl Rewriter {
                 }
                 Some(Ok(Step::Waiting)) => environment.sleep(POLL_INTERVAL).await,
                 Some(Ok(Step::PlainObjects)) => {
+                    self.remove_unused_keys().await;
                     environment.timeout(OBJECTS_POLL_INTERVAL, self.rotated.notified()).await;
                 }
                 Some(Ok(Step::Done)) => {
                     tracing::info!(data_key = %key, "all files are encrypted with the current data key");
-                    self.rotated.notified().await;
+                    if self.remove_unused_keys().await {
+                        self.rotated.notified().await;
+                    } else {
+                        environment.timeout(KEY_REMOVAL_RETRY_DELAY, self.rotated.notified()).await;
+                    }
                 }
                 Some(Err(error)) => {
                     self.metrics.errors.inc();
@@ -140,6 +161,29 @@ impl Rewriter {
                 }
             }
         }
+    }
+
+    /// Removes the data keys that no file uses. Returns whether no removable key remains.
+    async fn remove_unused_keys(&self) -> bool {
+        let RewriterDeps { data, settings, encryption, .. } = &self.deps;
+        let Some(master) = settings.master.as_ref().filter(|_| !self.removable_keys.is_empty()) else { return true };
+        let (_guard, files) = (self.rotating.lock().await, self.deps.catalog_files());
+        match old_keys::remove_unused((data, &files), (master, encryption), &self.removable_keys).await {
+            Ok(0) => {}
+            Ok(count) => tracing::info!(count, "removed the data keys that no file uses any more"),
+            Err(error) => {
+                self.metrics.errors.inc();
+                tracing::warn!(%error, "cannot remove the unused data keys; trying again");
+            }
+        }
+        self.count_old_keys().is_disjoint(&self.removable_keys)
+    }
+
+    /// Updates the metric of the old data keys, and returns them.
+    fn count_old_keys(&self) -> BTreeSet<KeyId> {
+        let old = self.deps.encryption.keys().map(|keys| keys.old_file_keys()).unwrap_or_default();
+        self.metrics.old_keys.set(old.len() as i64);
+        old
     }
 
     /// Measures the outdated files, and rewrites one of them. Blocks on the disk.
@@ -246,6 +290,7 @@ impl Rewriter {
             save_key_file(data, &file.encode()).map_err(|error| error.to_string())
         })?;
         encryption.set_keys(keys);
+        self.count_old_keys();
         self.rotated.notify_one();
         tracing::info!(%master, data_key, "rotated the encryption keys");
         Ok(())

@@ -6,7 +6,7 @@ use rustix::{
     io::Errno,
 };
 use stator_server::error::ServerError;
-use stator_storage::{DataDirectory, KEY_FILE, read_key_file, replace_file, save_key_file};
+use stator_storage::{DataDirectory, KEY_FILE, replace_file, save_key_file};
 use std::{
     fs::{self, File},
     io,
@@ -35,10 +35,10 @@ pub fn lock_source(source: &Path) -> Result<Option<File>, ServerError> {
     }
 }
 
-/// Copies the data keys, the Raft log and the rows into a new data directory. They are durable when this returns.
-pub fn copy_data(source: &Path, target: &DataDirectory) -> Result<(), ServerError> {
-    if let Some(keys) = read_key_file(source)? {
-        save_key_file(target.path(), &keys)?;
+/// Copies the Raft log and the rows into a new data directory, and gives it `key_file`. All are durable afterwards.
+pub fn copy_data(source: &Path, target: &DataDirectory, key_file: Option<&[u8]>) -> Result<(), ServerError> {
+    if let Some(keys) = key_file {
+        save_key_file(target.path(), keys)?;
     }
     let format_file = target.path().join(FORMAT_FILE);
     let copy = || {

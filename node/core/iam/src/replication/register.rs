@@ -104,6 +104,10 @@ impl Register {
         })
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = &UserKey> {
+        self.0.values().filter_map(|value| if let Value::Key(owned) = value { Some(&owned.key) } else { None })
+    }
+
     pub(super) fn has_tombstone(&self) -> bool {
         self.0.values().any(|value| matches!(value, Value::Deleted(_)))
     }

@@ -30,6 +30,8 @@ mod tag {
     /// Key tag of the row that stores the catalog revision at which this node last removed any replica. The row is kept
     /// when the node's catalog replica is deleted.
     pub const REMOVED: u8 = 204;
+    /// Key tag of the row that stores the last deletion of a secret that this node has erased from its files.
+    pub const ERASED: u8 = 205;
 }
 
 fn key(tag: u8, rest: &[u8]) -> Bytes {
@@ -41,6 +43,15 @@ fn key(tag: u8, rest: &[u8]) -> Bytes {
 
 pub(crate) fn removed_key() -> Bytes {
     key(tag::REMOVED, &[])
+}
+
+pub(super) fn erased_key() -> Bytes {
+    key(tag::ERASED, &[])
+}
+
+/// Returns the range of the rows that store the catalog, in the family `State`.
+pub fn catalog_rows() -> KeyRange {
+    KeyRange { start: key(tag::SNAPSHOT, &[]), end: Some(key(tag::JOURNAL + 1, &[])) }
 }
 
 fn journal_range() -> KeyRange {
@@ -152,6 +163,16 @@ impl CatalogStateMachine {
         batch.delete_range(Family::State, all);
         rows.write(batch)?;
         rows.flush()
+    }
+
+    /// Durably replaces the journal by a snapshot. Returns the index of the last applied entry.
+    pub fn discard_journal(&self) -> Result<u64, DiskError> {
+        let (mut state, mut batch) = (self.state.lock(), WriteBatch::default());
+        CatalogStateMachine::write_snapshot(&mut state, &mut batch);
+        self.rows.write(batch)?;
+        let index = state.applied.position.map_or(0, |position| position.index);
+        drop(state);
+        self.rows.flush().map(|()| index)
     }
 
     fn write_snapshot(state: &mut State, batch: &mut WriteBatch) {

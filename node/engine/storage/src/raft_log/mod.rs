@@ -73,6 +73,8 @@ struct State {
     stopping: bool,
     /// Makes the writer thread reclaim segments even if no record is queued.
     is_reclaim_requested: bool,
+    /// Segments with a lower number are replaced like those with an old data key.
+    replace_before: u32,
 }
 
 /// A record that is queued for the writer thread.
@@ -125,6 +127,19 @@ impl FileLog {
     pub fn rewrite_outdated_segments(&self) {
         self.shared.state.lock().is_reclaim_requested = true;
         self.shared.wake.notify_one();
+    }
+
+    /// Returns a number that is above those of all segments so far, for [`FileLog::replace_segments`].
+    pub fn next_segment(&self) -> u32 {
+        self.shared.state.lock().index.segments.last_key_value().map_or(0, |(number, _)| number + 1)
+    }
+
+    /// Starts replacing the segments with a number below `before`, which erases their purged entries. Returns whether
+    /// they are gone from `directory`. Nothing is replaced while the disk is nearly full.
+    pub fn replace_segments(&self, directory: &Path, before: u32) -> Result<bool, DiskError> {
+        self.shared.state.lock().replace_before = before;
+        self.rewrite_outdated_segments();
+        Ok(segment::list(directory)?.iter().all(|(number, _)| *number >= before))
     }
 
     /// Sets the callback to run when the log fails. If the log has already failed, the callback runs immediately.

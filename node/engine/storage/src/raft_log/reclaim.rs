@@ -32,7 +32,8 @@ impl Writer {
     /// Deletes obsolete segments, or queues the live records of the oldest segment for rewriting. Called between
     /// batches.
     pub(super) fn reclaim(&mut self) -> Result<(), DiskError> {
-        if self.should_rewrite(self.active.cipher.as_ref().map(|cipher| cipher.id().key)) {
+        let is_requested = self.active.number < self.shared.state.lock().replace_before;
+        if self.should_rewrite(is_requested, self.active.cipher.as_ref().map(|cipher| cipher.id().key)) {
             self.roll_over(0)?;
         }
         while self.written >= self.reclaim_after {
@@ -71,7 +72,9 @@ impl Writer {
         }
         if oldest.live_bytes > 0 {
             let dead = size.saturating_sub(live);
-            if dead <= live.max(2 * self.segment_bytes) && !self.should_rewrite(oldest.data_key()) {
+            if dead <= live.max(2 * self.segment_bytes)
+                && !self.should_rewrite(number < state.replace_before, oldest.data_key())
+            {
                 return ReclaimStep::Nothing;
             }
             let runs = state.index.live_runs_in(number, self.moved_up_to, MOVE_BYTES_MAX);

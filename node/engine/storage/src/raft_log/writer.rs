@@ -252,10 +252,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns whether to replace a segment with this data key (`None` if it is plain) now. That waits while the disk
-    /// is nearly full, because it needs a new segment before it frees the old one, and a full disk stops the log.
-    pub(super) fn should_rewrite(&self, key: Option<KeyId>) -> bool {
-        self.encryption.is_outdated(key)
+    /// Returns whether to replace a segment now, on request or for its data key (`None` if it is plain). That waits
+    /// while the disk is nearly full, because it needs a new segment first, and a full disk stops the log.
+    pub(super) fn should_rewrite(&self, is_requested: bool, key: Option<KeyId>) -> bool {
+        (is_requested || self.encryption.is_outdated(key))
             && free_and_reserve_bytes(&self.directory, self.reserve_bytes).is_none_or(|(free, reserve)| free >= reserve)
     }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use stator_api_gateway_state::Apis;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Secret, Stamp,
+    deleted_secrets::Secrets,
     section::{Event, Section, Unused},
 };
 use stator_cloudfront_state::Distributions;
@@ -189,6 +190,11 @@ fn changed(catalog: &Catalog, change: CertificateChange, now_ms: u64) -> Result<
 
 impl Section for Certificates {
     const NUMBER: u8 = 142;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        let issued = state.by_arn.values().filter_map(|one| Some(&one.issued.as_ref()?.private_key));
+        let ordered = state.by_arn.values().filter_map(|one| Some(&one.acme.as_ref()?.order.as_ref()?.private_key));
+        issued.chain(ordered).chain(&state.account_key).for_each(|key| secrets.add(key));
+    });
     type Change = CertificateChange;
     type Outcome = Unused;
     type Refusal = CertificateRefusal;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    deleted_secrets::Secrets,
     section::{Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -295,6 +296,9 @@ pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {
 // would run the operation a second time.
 impl Section for Apis {
     const NUMBER: u8 = 140;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        state.keys.values().for_each(|key| secrets.add(&key.value));
+    });
     type Change = ApiChange;
     type Outcome = Unused;
     type Refusal = ApiRefusal;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use stator_api_gateway_state::{Apis, is_label};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    deleted_secrets::Secrets,
     section::{Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -191,6 +192,10 @@ pub fn distribution_for_alias<'a>(catalog: &'a Catalog, host: &str) -> Option<&'
 
 impl Section for Distributions {
     const NUMBER: u8 = 143;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        let origins = state.by_id.values().flat_map(|distribution| distribution.origins.values());
+        origins.flat_map(|origin| &origin.custom_headers.0).for_each(|header| secrets.add(header));
+    });
     type Change = DistributionChange;
     type Outcome = Unused;
     type Refusal = DistributionRefusal;

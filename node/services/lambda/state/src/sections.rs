@@ -9,6 +9,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    deleted_secrets::Secrets,
     section::{Event, Section, Unused},
 };
 use stator_item::TableId;
@@ -39,6 +40,11 @@ stator_format::first_version!(1, Functions => "catalog's functions");
 
 impl Section for Functions {
     const NUMBER: u8 = 100;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        let versions = state.iter().flat_map(|function| function.versions.values().chain([&function.latest]));
+        let environments = versions.filter_map(|version| version.configuration.environment.as_ref());
+        environments.filter(|variables| !variables.0.is_empty()).for_each(|variables| secrets.add(variables));
+    });
     type Change = FunctionChange;
     type Outcome = Arc<Function>;
     type Refusal = FunctionRefusal;

@@ -7,6 +7,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
+    deleted_secrets::Secrets,
     section::{Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -80,6 +81,11 @@ stator_catalog::section_from!(Topics: TopicRefusal => CatalogRefusal);
 
 impl Section for Topics {
     const NUMBER: u8 = 131;
+    const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
+        for subscription in state.iter().flat_map(|topic| topic.webhooks()) {
+            secrets.add(&(&subscription.endpoint, subscription.confirmation.as_ref().map(|one| &one.token)));
+        }
+    });
     type Change = TopicChange;
     type Outcome = Unused;
     type Refusal = TopicRefusal;

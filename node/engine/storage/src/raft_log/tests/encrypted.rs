@@ -86,3 +86,22 @@ fn idle_log_is_rewritten_after_switching_encryption_on_and_after_a_rotation() {
     assert_eq!(log.read(QUIET, 1, 21, usize::MAX).expect("readable"), entries(1, 20, 500));
     assert_eq!(log.state(QUIET).vote, Some(Bytes::from_static(b"a vote")));
 }
+
+#[test]
+fn replacing_segments_erases_purged_entries_and_keeps_the_others() {
+    let (directory, kept) = (directory(), ReplicaId(QUIET.0 + 1));
+    let log = open_with(directory.path(), &Encryption::default()).expect("open the log");
+    append(&log, QUIET, 1, 3, 300).expect("durable");
+    append(&log, kept, 1, 3, 16).expect("durable");
+    log.purge(QUIET, 3, Bytes::new());
+    assert!(has_plain_entry(directory.path()));
+    let (before, deadline) = (log.next_segment(), Instant::now() + Duration::from_secs(60));
+    while !log.replace_segments(directory.path(), before).expect("list the segments") {
+        assert!(Instant::now() < deadline, "old segments remain");
+        thread::sleep(Duration::from_millis(5));
+    }
+    drop(log);
+    assert!(!has_plain_entry(directory.path()));
+    let log = open_with(directory.path(), &Encryption::default()).expect("open the log");
+    assert_eq!(log.read(kept, 1, 4, usize::MAX).expect("readable"), entries(1, 3, 16));
+}

@@ -74,3 +74,52 @@ fn files_are_rewritten_after_switching_encryption_on_and_after_a_rotation() {
     assert!(!has_plain_text(directory.path()));
     check(&open_with(directory.path(), &encryption).expect("open the database"));
 }
+
+#[test]
+fn rows_open_without_the_old_key_after_a_rotation_and_a_restart() {
+    let (directory, encryption) = (TempDir::new().expect("a temp directory"), Encryption::new(DataKeys::generate()));
+    let rows = open_with(directory.path(), &encryption).expect("open the database");
+    fill(&rows);
+    let rotated = encryption.keys().expect("encryption is on").rotated();
+    encryption.set_keys(rotated.clone());
+    rewrite_all(&rows);
+    drop(rows);
+    drop(open_with(directory.path(), &encryption).expect("open the database"));
+    check(&open_with(directory.path(), &Encryption::new(rotated.only_current())).expect("no file has the old key"));
+}
+
+#[test]
+fn backlog_reads_the_header_of_a_file_only_once() {
+    let (directory, encryption) = (TempDir::new().expect("a temp directory"), Encryption::new(DataKeys::generate()));
+    let rows = open_with(directory.path(), &encryption).expect("open the database");
+    fill(&rows);
+    assert!(rows.backlog().expect("listed").is_empty());
+    for path in fs::read_dir(directory.path()).expect("list the files").map(|entry| entry.expect("listed").path()) {
+        if path.extension().is_some_and(|extension| extension == "sst") {
+            let file = fs::File::options().write(true).open(path).expect("open the file");
+            std::os::unix::fs::FileExt::write_all_at(&file, b"plain", 0).expect("overwrite the header");
+        }
+    }
+    assert!(rows.backlog().expect("listed").is_empty());
+    assert_eq!(rows.rewrite_outdated_file().expect("listed"), None);
+}
+
+#[test]
+fn replaced_value_is_erased_from_the_files_once_no_view_needs_it() {
+    let directory = TempDir::new().expect("a temp directory");
+    let (rows, all) = (open(directory.path()), KeyRange { start: Bytes::new(), end: None });
+    let put = |value: Vec<u8>| {
+        let mut batch = WriteBatch::default();
+        batch.put(Family::State, b"key".to_vec(), value);
+        rows.write(batch).and_then(|()| rows.flush()).expect("written");
+    };
+    put(noise(0));
+    let view = rows.view().expect("a view");
+    put(noise(1));
+    assert!(!rows.erase_old_values(Family::State, &all, rows.write_position()).expect("checked"));
+    drop(view);
+    assert!(has_plain_text(directory.path()));
+    assert!(rows.erase_old_values(Family::State, &all, rows.write_position()).expect("compacted"));
+    drop(rows);
+    assert!(!has_plain_text(directory.path()));
+}
