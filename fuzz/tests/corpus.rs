@@ -110,9 +110,8 @@ fn first_node() -> Change {
         start_counter: 1,
         peer_address: "a:1".to_owned(),
         client_address: "a:2".to_owned(),
-        zone: String::new(),
-        version: String::new(),
         format: 1,
+        ..NodeInfo::default()
     };
     Change::InitCluster { identity, node }
 }

@@ -430,6 +430,16 @@ def test_key_server_is_awaited_at_the_start_and_is_not_needed_afterwards(nodes, 
     assert cluster.client().list_tables()["TableNames"] == [TABLE]
 
 
+def test_encrypted_cluster_refuses_a_joining_node_without_a_master_key(nodes):
+    cluster, folder = nodes(2)
+    first, second = cluster.nodes
+    encrypt(first, key_file(folder / "key"))
+    first.start().wait_ready()
+    assert second.start().process.wait(60) != 0 and "this cluster is encrypted" in second.log.read_text()
+    encrypt(second, key_file(folder / "other-key"))
+    second.start().wait_ready()
+
+
 def test_declared_disk_encryption_is_reported_only_while_it_is_declared(nodes):
     cluster, _ = nodes(1, "--encrypted-disks")
     (node,) = clusters.start(cluster).nodes

@@ -7,7 +7,10 @@ use crate::{audit::AuditGuard, cluster_name, signing_authority};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use stator_audit::{Audit, Event, Identity, truncate_text};
-use stator_catalog::{AcceleratorChange, Catalog, Change, JoinTokenHash, NodeInfo, Outcome, TrustedAuthorities};
+use stator_catalog::{
+    AcceleratorChange, Catalog, Change, JoinTokenHash, NodeInfo, Outcome, TrustedAuthorities,
+    encryption::DiskEncryption,
+};
 use stator_cluster::{ChangeError, Node};
 use stator_environment::BoxFuture;
 use stator_global_tables_service::Links;
@@ -132,6 +135,7 @@ async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Resu
         zone: request.zone,
         version: request.version,
         format: request.format,
+        encryption: DiskEncryption::new(request.has_master_key, request.has_encrypted_disks),
     };
     let change = match is_accelerator {
         false => Change::AddNode { node: start, token: Some(token) },

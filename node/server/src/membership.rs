@@ -12,7 +12,7 @@ use crate::{
 };
 use prometheus_client::registry::Registry;
 use stator_admin::cluster_name;
-use stator_catalog::{ClusterIdentity, FIRST_NODE, NodeInfo, NodeState};
+use stator_catalog::{ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, encryption::DiskEncryption};
 use stator_cluster::{Deadline, Node};
 use stator_environment::{Environment, Network};
 use stator_storage::DataDirectory;
@@ -81,6 +81,8 @@ impl MembershipState {
                     version: env!("CARGO_PKG_VERSION").to_owned(),
                     format: node_settings.format,
                     is_accelerator: node_settings.is_accelerator,
+                    has_master_key: node_settings.encryption.master.is_some(),
+                    has_encrypted_disks: node_settings.encryption.has_encrypted_disks,
                     attempt_id: identity.directory.to_be_bytes().to_vec().into(),
                     ..JoinRequest::default()
                 };
@@ -142,6 +144,7 @@ impl MembershipState {
 
     /// Returns the information that the node registers in the catalog for this start.
     pub fn node_start(&self, addresses: Addresses, node_settings: &NodeSettings) -> NodeInfo {
+        let encryption = &node_settings.encryption;
         NodeInfo {
             directory: self.identity.directory,
             start_counter: self.identity.starts,
@@ -150,6 +153,7 @@ impl MembershipState {
             zone: node_settings.zone.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             format: node_settings.format,
+            encryption: DiskEncryption::new(encryption.master.is_some(), encryption.has_encrypted_disks),
         }
     }
 

@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use stator_admin_common::text;
 use stator_assembly::AllSettings;
-use stator_catalog::{Catalog, NodeInfo, clone::NewIdentity};
+use stator_catalog::{Catalog, NodeInfo, clone::NewIdentity, encryption::DiskEncryption};
 use stator_cluster::{Node, NodeDeps, clone};
 use stator_encryption::Encryption;
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Rows, Service};
@@ -137,6 +137,8 @@ fn open(
         start_counter: identity.starts,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         format: CLUSTER_FORMAT,
+        // The catalog still lists the original's other nodes, and would refuse a plain node if they are encrypted.
+        encryption: DiskEncryption::new(encryption.is_on(), true),
         ..NodeInfo::default()
     };
     let settings = AllSettings::default();

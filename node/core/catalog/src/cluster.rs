@@ -38,6 +38,8 @@ pub struct NodeInfo {
     /// The newest format of stored and transmitted data that the node can read. The cluster writes only formats that
     /// all nodes can read.
     pub format: u32,
+    /// How the node protects its data directory.
+    pub encryption: crate::encryption::DiskEncryption,
 }
 
 /// Whether a node is a member of the cluster. The catalog does not track whether the node is running.

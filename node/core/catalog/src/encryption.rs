@@ -1,13 +1,51 @@
 //! Which nodes encrypt their data at rest. Each node reports its own status, and `SSEDescription` shows the sum.
 
 use crate::{
-    Catalog, CatalogRefusal, Outcome, Stamp,
+    Catalog, CatalogRefusal, NodeInfo, Outcome, Stamp,
     section::{Section, Unused},
     step::done_if,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::NodeId;
 use std::collections::BTreeMap;
+
+/// How a node protects its data directory, according to its settings.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum DiskEncryption {
+    /// Not at all.
+    #[default]
+    Off,
+    /// The operator has declared the disks as encrypted.
+    Declared,
+    /// The node encrypts its files.
+    MasterKey,
+}
+
+impl DiskEncryption {
+    /// Returns the encryption of a node with these settings.
+    pub fn new(has_master_key: bool, has_encrypted_disks: bool) -> DiskEncryption {
+        match (has_master_key, has_encrypted_disks) {
+            (true, _) => DiskEncryption::MasterKey,
+            (false, true) => DiskEncryption::Declared,
+            (false, false) => DiskEncryption::Off,
+        }
+    }
+}
+
+/// Returns whether the cluster is encrypted: a node has a master key, and all others have one or encrypted disks. It
+/// then refuses a node with neither. Older plain files may remain: see [`EncryptionStatus`].
+pub fn is_encrypted(catalog: &Catalog) -> bool {
+    let has = |encryption| catalog.joined_nodes().any(|node| node.info.encryption == encryption);
+    has(DiskEncryption::MasterKey) && !has(DiskEncryption::Off)
+}
+
+/// Refuses a node that would store the data of an encrypted cluster in plain files.
+pub(crate) fn check_node(catalog: &Catalog, node: &NodeInfo) -> Result<(), CatalogRefusal> {
+    match node.encryption == DiskEncryption::Off && is_encrypted(catalog) {
+        true => Err(CatalogRefusal::MasterKeyNeeded),
+        false => Ok(()),
+    }
+}
 
 /// The progress of encryption on a node or in a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -91,7 +129,7 @@ mod tests {
     };
     use crate::{
         Change,
-        testing::{check_encoding, cluster, done},
+        testing::{check_encoding, cluster, done, node},
     };
 
     #[test]
@@ -111,6 +149,29 @@ mod tests {
             assert_eq!(done(&mut catalog, Change::of::<EncryptedNodes>(report)), outcome);
             let stored = Catalog::decode(&catalog.encode()).expect("the catalog decodes");
             assert_eq!(EncryptionStatus::of_cluster(&stored), expected);
+        }
+    }
+
+    #[test]
+    fn plain_node_can_join_and_restart_only_until_all_nodes_are_encrypted() {
+        use DiskEncryption::{Declared, MasterKey, Off};
+        let mut catalog = cluster(2);
+        for (starts, (number, encryption, is_accepted, is_encrypted)) in (2..).zip([
+            (1, MasterKey, true, false),
+            (2, Off, true, false),
+            (2, Declared, true, true),
+            (2, Off, false, true),
+            (3, Off, false, true),
+            (3, MasterKey, true, true),
+        ]) {
+            let node = NodeInfo { encryption, ..node(number, starts) };
+            let change = match number {
+                3 => Change::AddNode { node, token: None },
+                _ => Change::UpdateNode { id: NodeId(number), node },
+            };
+            let refusal = catalog.step(change, &Stamp { now_ms: 1_000 }).err();
+            assert_eq!(refusal, (!is_accepted).then_some(CatalogRefusal::MasterKeyNeeded));
+            assert_eq!(super::is_encrypted(&catalog), is_encrypted);
         }
     }
 

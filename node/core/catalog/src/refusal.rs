@@ -222,4 +222,10 @@ pub enum CatalogRefusal {
         /// The reason, and the remedy if there is one.
         reason: String,
     },
+    /// The node would store the data of an encrypted cluster in plain files.
+    #[error(
+        "this cluster is encrypted, so it refuses a node without a master key: start the node with --master-key, or \
+         with --encrypted-disks if its disks are encrypted"
+    )]
+    MasterKeyNeeded,
 }

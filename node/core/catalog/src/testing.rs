@@ -27,6 +27,7 @@ pub fn node(number: u64, starts: u64) -> NodeInfo {
         zone: format!("zone-{number}"),
         version: "0.1.0".into(),
         format: stator_format::CLUSTER_FORMAT,
+        ..NodeInfo::default()
     }
 }
 

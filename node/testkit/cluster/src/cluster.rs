@@ -109,6 +109,7 @@ impl<P: Partitions> FakeCluster<P> {
             zone: "a".into(),
             version: "0.1.0".into(),
             format: 1,
+            ..NodeInfo::default()
         };
         let identity = ClusterIdentity {
             cluster_id: 7,

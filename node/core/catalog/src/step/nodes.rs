@@ -49,7 +49,7 @@ impl Catalog {
         if let Some(id) = known {
             return self.update_node(id, node).map(|_| Outcome::Node(id));
         }
-        check_format(self, &node)?;
+        check_node(self, &node)?;
         if self.membership.nodes.len() >= NODES_MAX {
             return Err(CatalogRefusal::NodesMax { max: NODES_MAX });
         }
@@ -63,7 +63,7 @@ impl Catalog {
     }
 
     pub(super) fn update_node(&mut self, id: NodeId, node: NodeInfo) -> Result<Outcome, CatalogRefusal> {
-        let format_check = check_format(self, &node);
+        let node_check = check_node(self, &node);
         let known = self
             .membership
             .nodes
@@ -76,7 +76,7 @@ impl Catalog {
         if known.info == node {
             return Ok(Outcome::Unchanged);
         }
-        format_check?;
+        node_check?;
         if node.start_counter <= known.info.start_counter {
             return Err(CatalogRefusal::DirectoryRolledBack {
                 id,
@@ -139,9 +139,9 @@ fn joined(id: NodeId, info: NodeInfo, at: &Stamp) -> NodeDescription {
     NodeDescription { id, info, state: NodeState::Joined, joined_ms: at.now_ms }
 }
 
-fn check_format(catalog: &Catalog, node: &NodeInfo) -> Result<(), CatalogRefusal> {
+fn check_node(catalog: &Catalog, node: &NodeInfo) -> Result<(), CatalogRefusal> {
     match node.format < catalog.format {
         true => Err(CatalogRefusal::ReleaseTooOld { reads: node.format, needed: catalog.format }),
-        false => Ok(()),
+        false => crate::encryption::check_node(catalog, node),
     }
 }

@@ -29,6 +29,7 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::DirectoryRolledBack { .. }
             | CatalogRefusal::ReleaseTooOld { .. }
             | CatalogRefusal::DirectoryMismatch(_)
+            | CatalogRefusal::MasterKeyNeeded
             | CatalogRefusal::LastNode(_)
             | CatalogRefusal::OnlyVoter { .. }
             | CatalogRefusal::NoMajorityLeft { .. }
