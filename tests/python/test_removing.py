@@ -7,6 +7,7 @@ import pytest
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
+from test_backups import BY_G, TYPES, item, items
 from test_check import checked
 from test_upgrade import TABLE, Client, all_nodes_by_one_name, end_without_loss, wait_for_progress
 from test_three_nodes import voters_everywhere
@@ -116,3 +117,30 @@ def test_recover_restores_cluster_from_single_surviving_node(five_nodes):
     survivor.stop()
     checked(survivor)
     assert five_nodes.client(node=3).get_item(TableName=TABLE, Key=KEY, ConsistentRead=True)["Item"] == KEY
+
+
+@pytest.mark.slow
+def test_table_with_five_replicas_and_its_index_survive_the_loss_of_any_two_nodes(five_nodes):
+    form(five_nodes, 3)
+    first, client = five_nodes.nodes[0], five_nodes.client(attempts_max=10)
+    create_table(client, "vital", AttributeDefinitions=TYPES, GlobalSecondaryIndexes=[BY_G])
+    assert "need five storage nodes" in run(first, "tables", "replicas", "vital", 5, status=1)
+    for node in five_nodes.nodes[3:]:
+        node.start().wait_ready()
+    assert "3 or 5" in run(first, "tables", "replicas", "vital", 4, status=1)
+    run(first, "tables", "replicas", "vital", 5)
+    client.transact_write_items(TransactItems=[{"Put": {"TableName": "vital", "Item": item(0)}}])
+    wait_until(lambda: "another number" not in run(first, "tables", "replicas", "vital"), 120, "five replicas")
+    run(first, "tables", "split", "vital")
+
+    def is_complete():
+        status = first.status() or {"partitions": []}
+        needed = [one for one in status["partitions"] if one["table"].startswith(("vital", "stator:request-tokens"))]
+        return {len(one["replicas"]) for one in needed} == {5} and is_healthy(first)
+
+    wait_until(is_complete, 120, "five replicas of all partitions")
+    assert "has five replicas" in run(first, "nodes", "remove", 5, status=1)
+    for node in five_nodes.nodes[1:3]:
+        node.kill()
+    client.transact_write_items(TransactItems=[{"Put": {"TableName": "vital", "Item": item(n)}} for n in range(1, 20)])
+    wait_until(lambda: items(client, "vital", IndexName="by-g") == [item(n) for n in range(20)], 60, "the index")

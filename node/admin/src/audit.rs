@@ -79,10 +79,8 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             of(body, |call: calls::AddRegionRequest| json!({ "address": call.address, "withKeys": call.with_keys }))
         }
         "RemoveRegion" => of(body, |call: calls::RemoveRegionRequest| json!({ "region": call.name })),
-        "AccelerateTable" => of(body, |call: calls::AccelerateTableRequest| {
-            let consistency = call.consistency.map(|_| call.consistency().as_str_name());
-            json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
-        }),
+        "AccelerateTable" => of(body, accelerate_table),
+        "SetReplicaCount" => of(body, set_replica_count),
         "DropStreams" => of(body, drop_streams),
         "SplitTable" => of(body, split_table),
         "MergeTable" => of(body, merge_table),
@@ -126,6 +124,15 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
 
 fn of<M: Message + Default>(body: &[u8], to_json: impl FnOnce(M) -> Value) -> Value {
     read(body).map_or(Value::Null, to_json)
+}
+
+fn accelerate_table(call: calls::AccelerateTableRequest) -> Value {
+    let consistency = call.consistency.map(|_| call.consistency().as_str_name());
+    json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
+}
+
+fn set_replica_count(call: calls::SetReplicaCountRequest) -> Value {
+    json!({ "tableName": call.table, "count": call.count })
 }
 
 fn console_parameters(name: &str, body: &[u8]) -> Value {

@@ -8,17 +8,17 @@ use stator_proto::admin::{JoinSecretInfo, JoinSecretReply, JoinSecretRequest};
 use stator_transport::JoinSecret;
 use tonic::Status;
 
-impl Administration {
-    pub(super) async fn create_join_secret(&self, request: JoinSecretRequest) -> Result<JoinSecretReply, Status> {
-        let mut bytes = [0; 32];
-        self.environment.random.fill(&mut bytes);
-        let token = Secret(hex::encode(bytes));
-        let expires_ms = self.environment.clock.wall_ms().saturating_add(request.lifetime_ms);
-        let nodes_max = request.nodes_max;
-        self.change(Change::AddJoinToken { token: admission::hash(&token.0), expires_ms, nodes_max }).await?;
-        Ok(JoinSecretReply { secret: reveal(&self.node.catalog(), token)? })
-    }
+pub(super) async fn create(admin: &Administration, request: JoinSecretRequest) -> Result<JoinSecretReply, Status> {
+    let mut bytes = [0; 32];
+    admin.environment.random.fill(&mut bytes);
+    let token = Secret(hex::encode(bytes));
+    let expires_ms = admin.environment.clock.wall_ms().saturating_add(request.lifetime_ms);
+    let nodes_max = request.nodes_max;
+    admin.change(Change::AddJoinToken { token: admission::hash(&token.0), expires_ms, nodes_max }).await?;
+    Ok(JoinSecretReply { secret: reveal(&admin.node.catalog(), token)? })
+}
 
+impl Administration {
     /// Revokes a join secret, given either its id or the secret itself.
     pub(super) async fn revoke(&self, id_or_secret: &str) -> Result<(), Status> {
         let token = find(&self.node.catalog(), id_or_secret);

@@ -21,6 +21,7 @@ mod readiness;
 mod recovery;
 mod regions;
 mod remote;
+mod replica_counts;
 mod resize;
 mod socket;
 mod status;
@@ -72,7 +73,8 @@ use stator_proto::admin::{
     ListNodesRequest, ListRegionsReply, ListRegionsRequest, ListTablesReply, ListTablesRequest, MergeTableRequest,
     ReadExportRequest, RegionSecretReply, RegionSecretRequest, RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply,
     RemoveRegionRequest, RevokeJoinSecretReply, RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest,
-    SplitTableRequest, StartExportReply, StartExportRequest, StatusReply, StatusRequest, TailRequest, admin_server,
+    SetReplicaCountReply, SetReplicaCountRequest, SplitTableRequest, StartExportReply, StartExportRequest, StatusReply,
+    StatusRequest, TailRequest, admin_server,
 };
 use stator_storage::RocksRows;
 use std::{
@@ -209,7 +211,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn join_secret(&self, request: Request<JoinSecretRequest>) -> RpcResult<JoinSecretReply> {
-        self.create_join_secret(request.into_inner()).await.map(Response::new)
+        join_secrets::create(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_join_secrets(&self, _request: Request<ListJoinSecretsRequest>) -> RpcResult<ListJoinSecretsReply> {
@@ -248,6 +250,10 @@ impl admin_server::Admin for Administration {
 
     async fn accelerate_table(&self, request: Request<AccelerateTableRequest>) -> RpcResult<AccelerateTableReply> {
         dax::accelerate(&self.node, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn set_replica_count(&self, request: Request<SetReplicaCountRequest>) -> RpcResult<SetReplicaCountReply> {
+        replica_counts::set(&self.node, request.into_inner()).await.map(Response::new)
     }
 
     async fn clear_attribute_lists(

@@ -161,6 +161,7 @@ impl Administration {
         }
         warnings.extend(self.links.warnings(catalog));
         warnings.extend(failed_replicas(catalog));
+        warnings.extend(crate::replica_counts::warnings(catalog));
         warnings.extend(stator_acm_service::status::warnings(catalog, self.environment.clock.wall_ms()));
         warnings.extend(cluster_backup::warnings(catalog, self.environment.clock.wall_ms()));
         warnings

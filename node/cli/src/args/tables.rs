@@ -35,6 +35,13 @@ pub enum TablesCommand {
         #[arg(long, conflicts_with = "table")]
         lost_archive: bool,
     },
+    /// Show or set the number of replicas of a table and its indexes
+    Replicas {
+        /// The table's name
+        table: String,
+        /// 3, or 5 to survive the loss of any two nodes
+        count: Option<u32>,
+    },
     /// Split partitions in the middle, and wait until that is done. Without options, splits the partition with the
     /// widest range of key hashes
     Split(SplitArgs),

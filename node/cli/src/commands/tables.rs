@@ -1,5 +1,5 @@
-//! `stator tables`: splits and merges a table's partitions, and shows and changes its settings for the in-memory read
-//! cache (accelerator). Also drops the streams of deleted tables.
+//! `stator tables`: splits and merges a table's partitions, and shows and changes its number of replicas and its
+//! settings for the in-memory read cache (accelerator). Also drops the streams of deleted tables.
 
 use super::connection::{call_failed, change_failed, connect};
 use crate::{
@@ -12,8 +12,8 @@ use crate::{
 use serde_json::json;
 use stator_proto::admin::{
     AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, DropStreamsRequest,
-    ListTablesRequest, MergeTableRequest, PartitionKey, ResizeProgress, SplitTableRequest, merge_table_request,
-    split_table_request,
+    ListTablesRequest, MergeTableRequest, PartitionKey, ResizeProgress, SetReplicaCountRequest, SplitTableRequest,
+    merge_table_request, split_table_request,
 };
 use stator_server::error::ServerError;
 use tonic::{Response, Status, Streaming};
@@ -48,6 +48,15 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
                 Some(table) => format!("The streams of the deleted table {table} are dropped."),
                 None => "The archived stream records are given up. Reads of them fail until they expire.".to_owned(),
             });
+        }
+        TablesCommand::Replicas { table, count } => {
+            let request = SetReplicaCountRequest { table: table.clone(), count };
+            let reply = admin.set_replica_count(request).await.map_err(change_failed)?.into_inner();
+            output::line(&format!("table {table} is set to {} replicas", reply.count));
+            if reply.changing_partitions > 0 {
+                let count = reply.changing_partitions;
+                output::line(&format!("partitions with another number: {count}. See `stator status --partitions`"));
+            }
         }
         TablesCommand::Split(arguments) => print_progress(admin.split_table(split_request(arguments)).await).await?,
         TablesCommand::Merge(arguments) => print_progress(admin.merge_table(merge_request(arguments)).await).await?,

@@ -85,7 +85,7 @@ fn is_voter(member: &Member) -> bool {
 /// Returns a proposal for a better membership of the group, or `None` if no change is needed or possible.
 fn better_members(round: &Round<'_>, group: &Group<'_>) -> Option<MembershipProposal> {
     let (catalog, nodes, partition) = (round.catalog, &round.nodes, group.description);
-    let target_count = target_replica_count(partition.id, round.usable_count);
+    let target_count = target_replica_count(catalog, partition, round.usable_count);
     let (mut keep, gone): (Vec<Member>, Vec<Member>) =
         partition.members.iter().partition(|member| nodes[member.node].is_usable && !catalog.is_lost(member.replica));
     // A current voter must lead the membership change. If all voters are on nodes being decommissioned, keep one until

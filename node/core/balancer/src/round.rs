@@ -289,8 +289,8 @@ impl<'a> Round<'a> {
         };
         group.leader = stats.next_leader.filter(is_member).or(current_leader);
         group.is_changing |= plan.is_some() || is_resizing;
-        group.is_complete =
-            members.len() == target_replica_count(id, self.usable_count) && members.iter().all(is_intact);
+        group.is_complete = members.len() == target_replica_count(catalog, description, self.usable_count)
+            && members.iter().all(is_intact);
         for member in members {
             let node = &mut self.nodes[member.node];
             node.groups.push(self.groups.len());

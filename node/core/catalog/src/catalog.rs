@@ -122,6 +122,8 @@ pub(crate) struct PerTable {
     pub scalable_targets: BTreeMap<ScalableDimension, ScalableTarget>,
     /// The read cache settings of tables that do not use the defaults.
     pub accelerations: BTreeMap<TableId, Acceleration>,
+    /// The tables whose [`ReplicaCount`](crate::ReplicaCount) is five.
+    pub five_replicas: BTreeSet<TableId>,
     /// Tables that a restore or an import is still loading with items.
     pub loading: BTreeSet<TableId>,
     /// The loading tables whose partitions are built from files.

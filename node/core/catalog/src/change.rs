@@ -274,6 +274,13 @@ pub enum Change {
         /// The end of the hold, in milliseconds since 1970. `None` releases it.
         until_ms: Option<u64>,
     },
+    /// Sets the number of replicas of a table and its indexes. The balancer then adds or removes replicas.
+    SetReplicaCount {
+        /// The table's name.
+        table: String,
+        /// The new count.
+        count: crate::ReplicaCount,
+    },
 }
 
 impl From<ArchiveChange> for Change {
@@ -318,6 +325,7 @@ impl Change {
             | Change::RemoveNode { .. }
             | Change::Decommission(_)
             | Change::Hold { .. }
+            | Change::SetReplicaCount { .. }
             | Change::AddJoinToken { .. }
             | Change::RemoveJoinToken { .. }
             | Change::TableReady { .. }

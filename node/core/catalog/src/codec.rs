@@ -133,6 +133,7 @@ records! {
     30 Hold "catalog's maintenance hold" { membership.hold_until_ms: Option<u64> },
     33 Builds "catalog's partition builds" { per_table.builds: BTreeMap<TableId, Arc<crate::loading::Builds>> },
     45 SecretDeletion "catalog's last deletion of a secret" { last_secret_deletion: u64 },
+    46 FiveReplicas "catalog's tables with five replicas" { per_table.five_replicas: BTreeSet<TableId> },
 }
 
 impl Catalog {

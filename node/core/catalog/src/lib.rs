@@ -30,6 +30,7 @@ pub mod placement;
 pub mod recovery;
 mod refusal;
 pub mod region;
+pub mod replica_count;
 pub mod resize;
 pub mod resource_policy;
 pub mod routing;
@@ -63,6 +64,7 @@ pub use region::{
     GlobalTable, LinkOrigin, LinkedRegion, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal, RegionToken,
     RegionTokenHash, Regions, ReplicaStatus, TableReplica,
 };
+pub use replica_count::ReplicaCount;
 pub use resize::{ResizeChange, ResizePlan, Resizes};
 pub use resource_policy::{ExpectedPolicy, RESOURCE_POLICIES_BYTES_MAX, ResourcePolicy, ResourcePolicyChange};
 pub use routing::Routing;

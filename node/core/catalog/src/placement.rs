@@ -5,7 +5,7 @@
 mod tests;
 
 use crate::{
-    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, Role, SystemTable,
+    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, ReplicaCount, Role, SystemTable,
     TABLE_PARTITIONS_MAX, Throughput, TokenRange,
 };
 use stator_item::{NodeId, PartitionId, TableId};
@@ -14,10 +14,8 @@ use std::{
     sync::Arc,
 };
 
-/// The number of replicas per partition, if the cluster has enough nodes.
+/// The number of replicas per partition, if the cluster has enough nodes, unless its [`ReplicaCount`] is five.
 pub const REPLICAS_MAX: usize = 3;
-/// The number of replicas of the catalog's Raft group, if the cluster has at least this many nodes.
-pub const CATALOG_REPLICAS_MAX: usize = 5;
 
 /// The read units per second that one DynamoDB partition can serve.
 pub const PARTITION_READ_UNITS: u64 = 3_000;
@@ -56,13 +54,17 @@ pub(crate) fn partitions_of_system_table(catalog: &Catalog, table: SystemTable) 
 }
 
 /// Returns the number of replicas that a partition should have in a cluster of `nodes_count` nodes.
-pub fn target_replica_count(partition: PartitionId, nodes_count: usize) -> usize {
-    let most = if partition == PartitionId::CATALOG && nodes_count >= CATALOG_REPLICAS_MAX {
-        CATALOG_REPLICAS_MAX
-    } else {
-        REPLICAS_MAX
-    };
-    nodes_count.min(most)
+pub fn target_replica_count(catalog: &Catalog, partition: &PartitionDescription, nodes_count: usize) -> usize {
+    let is_catalog = partition.id == PartitionId::CATALOG;
+    possible_count(
+        if is_catalog { ReplicaCount::Five } else { ReplicaCount::of(catalog, partition.table) },
+        nodes_count,
+    )
+}
+
+/// Four nodes get three replicas, because a fourth would tolerate no further failure.
+fn possible_count(requested: ReplicaCount, nodes_count: usize) -> usize {
+    if nodes_count >= requested as usize { requested as usize } else { nodes_count.min(REPLICAS_MAX) }
 }
 
 /// Returns the partition's current Raft membership and, during a membership change, also the planned one. Until the
@@ -140,7 +142,7 @@ impl ReplicaPlacer {
         let mut members = Vec::new();
         // Leave out learners: a new Raft group is bootstrapped from its voters only, so it would never know about them.
         // A later membership change adds them.
-        let mut placed = self.place_partition(number);
+        let mut placed = self.place_partition(number, ReplicaCount::of(catalog, table));
         placed.retain(|(_, role)| *role == Role::Voter);
         for (node, role) in placed {
             catalog.last_ids.replica.0 += 1;
@@ -154,9 +156,9 @@ impl ReplicaPlacer {
 
     /// Returns the nodes for a new partition's replicas, starting with its initial leader. `number` is the partition's
     /// index in its table, and is used to spread the initial leaders over the nodes.
-    fn place_partition(&mut self, number: u64) -> Vec<(NodeId, Role)> {
+    fn place_partition(&mut self, number: u64, requested: ReplicaCount) -> Vec<(NodeId, Role)> {
         let mut taken: BTreeSet<NodeId> = BTreeSet::new();
-        while taken.len() < REPLICAS_MAX
+        while taken.len() < possible_count(requested, self.count())
             && let Some(node) = self.next_node(&taken)
         {
             taken.insert(node);

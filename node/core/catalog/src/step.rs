@@ -45,6 +45,7 @@ impl Catalog {
             Change::RemoveNode { id } => self.remove_node(id),
             Change::Decommission(change) => change.apply(self),
             Change::Hold { until_ms } => Ok(crate::hold::set(self, until_ms)),
+            Change::SetReplicaCount { table, count } => crate::replica_count::set(self, &table, count),
             Change::Recover(change) => change.apply(self, at),
             Change::ResetIdentity(identity) => identity.apply(self, at),
             Change::AddJoinToken { token, expires_ms, nodes_max } => {

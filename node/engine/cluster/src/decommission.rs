@@ -5,7 +5,10 @@ use crate::{
     catalog::Message, error::ChangeError, impairments::Impairment, node::Node, partition_client::Deadline,
     peer_requests::ask_all,
 };
-use stator_catalog::{AcceleratorView, Catalog, CatalogRefusal, Change, Decommission, placement::REPLICAS_MAX};
+use stator_catalog::{
+    AcceleratorView, Catalog, CatalogRefusal, Change, Decommission, ReplicaCount, placement::REPLICAS_MAX,
+    replica_count::tables_with_five_replicas,
+};
 use stator_item::NodeId;
 use stator_mutants::Mutant;
 
@@ -22,10 +25,25 @@ pub async fn decommission(node: &Node, id: NodeId, deadline: Deadline) -> Result
         decommission.check(&catalog)?;
         if decommission.alive.contains(&id) {
             check_disk_space(node, &catalog, id)?;
+            check_replica_counts(&catalog, id)?;
         }
     }
     let change = if skips_checks { Change::RemoveNode { id } } else { Change::Decommission(decommission) };
     node.change(change, deadline).await.map(drop)
+}
+
+/// Rejects removing one of five storage nodes while a table has five replicas.
+fn check_replica_counts(catalog: &Catalog, id: NodeId) -> Result<(), CatalogRefusal> {
+    let storing: Vec<NodeId> = AcceleratorView(catalog).storage_nodes().map(|node| node.id).collect();
+    let is_needed = storing.len() == ReplicaCount::Five as usize && storing.contains(&id);
+    match tables_with_five_replicas(catalog).next().filter(|_| is_needed) {
+        Some(table) => Err(CatalogRefusal::Invalid(format!(
+            "table {0} has five replicas, so it needs node {id}: add another node first, or run `stator tables \
+             replicas {0} 3`",
+            table.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Rejects removing a node with free disk space if fewer than three storage nodes would remain and one of them is full.

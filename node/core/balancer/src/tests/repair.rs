@@ -2,6 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
+use stator_catalog::ReplicaCount;
 
 #[test]
 fn adding_nodes_grows_table_partitions_to_three_replicas_and_the_catalog_to_five() {
@@ -35,6 +36,25 @@ pub(super) fn three_node_cluster() -> Catalog {
     );
     converge(&mut catalog, &view(1..=3));
     catalog
+}
+
+#[test]
+fn table_with_five_replicas_keeps_them_whenever_the_cluster_has_five_nodes() {
+    let set = |count| Change::SetReplicaCount { table: "t".to_owned(), count };
+    let mut catalog = three_node_cluster();
+    done(&mut catalog, set(ReplicaCount::Five));
+    for (last, members) in [(4, "1v 2v 3v"), (5, "1v 2v 3v 4v 5v"), (6, "1v 2v 3v 4v 5v")] {
+        done(&mut catalog, Change::AddNode { node: node(last, 1), token: None });
+        converge(&mut catalog, &view(1..=last));
+        assert_eq!(format_members(&catalog, 1), members);
+    }
+    done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
+    let alive = view([1, 3, 4, 5, 6]);
+    converge(&mut catalog, &alive);
+    assert_eq!(format_members(&catalog, 1), "1v 3v 4v 5v 6v");
+    done(&mut catalog, set(ReplicaCount::Three));
+    converge(&mut catalog, &alive);
+    assert_eq!(format_members(&catalog, 1).matches('v').count(), 3);
 }
 
 #[test]

@@ -262,6 +262,7 @@ impl Catalog {
             self.derived.system_table_ids.remove(&table.name);
             self.per_table.insights.remove(&id);
             self.per_table.accelerations.remove(&id);
+            self.per_table.five_replicas.remove(&id);
             // The table's resource policy stays until the table's backups are deleted.
             self.per_table.on_demand_switches.remove(&id);
             global_tables::on_table_deleted(self, id);

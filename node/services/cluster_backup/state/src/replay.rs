@@ -3,8 +3,8 @@
 
 use crate::{FunctionSettings, Snapshot, TableSettings};
 use stator_catalog::{
-    AcceleratorChange, AcceleratorView, Catalog, Change, ON_DEMAND_WARM, ResourcePolicyChange, ScalingChange,
-    StreamUpdate, TableDescription, TableSpec, TableUpdate, Throughput,
+    AcceleratorChange, AcceleratorView, Catalog, Change, ON_DEMAND_WARM, ReplicaCount, ResourcePolicyChange,
+    ScalingChange, StreamUpdate, TableDescription, TableSpec, TableUpdate, Throughput,
     archive::{ArchiveChange, restored_spec},
 };
 use stator_dax_state::{DaxChange, DaxResource, DaxResources};
@@ -41,6 +41,10 @@ pub fn next_table_change(catalog: &Catalog, table: &TableDescription, settings: 
     stream_change(catalog, table, settings)
         .or_else(|| backup_change(catalog, table, settings))
         .or_else(|| read_change(catalog, table, settings))
+        .or_else(|| {
+            let (count, name) = (settings.replica_count, table.name.clone());
+            (ReplicaCount::of(catalog, table.id) != count).then_some(Change::SetReplicaCount { table: name, count })
+        })
         .or_else(|| {
             let attribute = settings.description.expiry_attribute().filter(|_| table.time_to_live.is_none())?;
             let (table, attribute) = (table.name.clone(), attribute.to_owned());

@@ -8,8 +8,8 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_archive::FileError;
 use stator_catalog::{
-    Acceleration, AcceleratorView, Catalog, InsightsMode, MappingId, ScalingChange, Secret, Stamp, StartingPosition,
-    TableDescription, TableStatus,
+    Acceleration, AcceleratorView, Catalog, InsightsMode, MappingId, ReplicaCount, ScalingChange, Secret, Stamp,
+    StartingPosition, TableDescription, TableStatus,
     archive::{ChainId, ChainState},
     loading::is_loading,
 };
@@ -63,6 +63,9 @@ pub struct TableSettings {
     pub stream_policy: Option<Arc<str>>,
     /// The event source mappings of the enabled stream.
     pub mappings: Vec<StreamMapping>,
+    /// The number of replicas.
+    #[serde(default, skip_serializing_if = "ReplicaCount::is_three")]
+    pub replica_count: ReplicaCount,
     /// The read cache settings.
     pub acceleration: Acceleration,
     /// The Contributor Insights mode of each global index that has one. The empty name is the table.
@@ -231,6 +234,7 @@ fn table_settings(catalog: &Catalog, table: &Arc<TableDescription>) -> TableSett
         policy: policy(None),
         stream_policy: label.and_then(|label| policy(Some(label))),
         mappings: mappings.collect(),
+        replica_count: ReplicaCount::of(catalog, table.id),
         acceleration: AcceleratorView(catalog).table(table.id),
         insights: ids.filter_map(|(name, id)| Some((name, catalog.insights(id)?.mode?))).collect(),
         scaling: scaling(catalog, table),

@@ -294,3 +294,11 @@ fn restored_function_url_keeps_its_id() {
     let after = Snapshot::decode(&Snapshot::capture(&catalog).encode()).expect("the snapshot is readable");
     assert_eq!(after.functions[0].urls, settings.urls);
 }
+
+#[test]
+fn restored_table_gets_its_number_of_replicas() {
+    let mut snapshot = sample();
+    snapshot.tables[0].replica_count = stator_catalog::ReplicaCount::Five;
+    let stored = Snapshot::decode(&snapshot.encode()).expect("the snapshot decodes");
+    assert_eq!(Snapshot::capture(&restored(&stored)).tables[0].replica_count, stator_catalog::ReplicaCount::Five);
+}
