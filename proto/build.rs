@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stator/admin.proto",
         "stator/backups.proto",
         "stator/anti_entropy.proto",
+        "stator/disk.proto",
         "stator/scale_out.proto",
         "stator/console.proto",
         "stator/history.proto",

@@ -103,6 +103,24 @@ tests:
           - labels: '{alertname="StatorNodeImpaired", severity="ticket", instance="1", reason="clock_wrong"}'
             value: 1
 
+  - name: a disk that fills within a day, missing room for repairs and a late scrubber open tickets
+    interval: 1m
+    input_series:
+      - {series: 'stator_disk_full_in_seconds{job="stator", cluster="c", instance="1"}', values: 80000x40}
+      - {series: 'stator_disk_full_in_seconds{job="stator", cluster="c", instance="2"}', values: -1x40}
+      - {series: 'stator_disk_full_in_seconds{job="stator", cluster="c", instance="3"}', values: 90000x40}
+      - {series: 'stator_balance_unrepaired_partitions{job="stator", cluster="c", instance="1"}', values: 0x40}
+      - {series: 'stator_balance_unabsorbed_bytes{job="stator", cluster="c", instance="1"}', values: 5x40}
+      - {series: 'stator_disk_scrub_age_seconds{job="stator", cluster="c", instance="1"}', values: 300000x40}
+      - {series: 'stator_disk_scrub_age_seconds{job="stator", cluster="c", instance="2"}', values: 700000x40}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="StatorDiskFilling", severity="ticket", instance="1"}', value: 1}
+          - {labels: '{alertname="StatorNoRoomForRepairs", severity="ticket"}', value: 1}
+          - {labels: '{alertname="StatorScrubLate", severity="ticket", instance="2"}', value: 1}
+
   - name: sustained failures page, but client errors and a single burst do not
     interval: 1m
     input_series:

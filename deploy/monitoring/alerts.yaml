@@ -37,6 +37,37 @@ groups:
           summary: "Node {{ $labels.instance }} is impaired ({{ $labels.reason }})"
           runbook: docs/operations/runbook.md#statornodeimpaired
 
+      # The forecast is -1 while the free space is not falling.
+      - alert: StatorDiskFilling
+        expr: |
+          stator_disk_full_in_seconds >= 0 < 86400
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The disk of node {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
+          runbook: docs/operations/runbook.md#statordiskfilling
+
+      - alert: StatorNoRoomForRepairs
+        expr: |
+          count by (cluster) (stator_balance_unrepaired_partitions > 0 or stator_balance_unabsorbed_bytes > 0)
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The disks of cluster {{ $labels.cluster }} have no room for the replicas of a lost node"
+          runbook: docs/operations/runbook.md#statornoroomforrepairs
+
+      - alert: StatorScrubLate
+        expr: |
+          stator_disk_scrub_age_seconds > 7 * 86400
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Node {{ $labels.instance }} has not verified all its files within a week"
+          runbook: docs/operations/runbook.md#statorscrublate
+
       # Client errors and capacity throttling are excluded. The window is shorter than `for`, so a burst does not page.
       - alert: StatorRequestsFail
         expr: |

@@ -19,6 +19,13 @@ class Disk:
         """Makes every sync that starts from now on take `seconds`."""
         self.mode.write_text(f"slow {seconds * 1000}")
 
+    def block_flushes(self):
+        """Blocks RocksDB's flushes and compactions until `heal`. The Raft log is not affected."""
+        self.mode.write_text("block")
+
+    def heal(self):
+        self.mode.write_text("")
+
 
 def set_clock(node, offset):
     """Shifts the node's clock. `offset` uses libfaketime's syntax, such as "+30d" or "-3m"."""

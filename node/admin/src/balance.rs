@@ -1,6 +1,6 @@
 //! The cluster's balance, and the splits, merges and moves in progress, for the status and for metrics.
 
-use crate::status::table_name;
+use crate::{disk, status::table_name};
 use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
@@ -41,12 +41,14 @@ pub(super) fn full_disk_notices(balancer: Option<&BalancerStatus>) -> Vec<String
     let notices = staying.filter_map(|(id, node)| {
         let (disk, excess) = (node.disk?, Size(node.disk_excess_bytes()?));
         let percent = 100.0 - 100.0 * disk.free_bytes as f64 / disk.total_bytes as f64;
+        let which =
+            if disk.free_bytes > disk.reserve_bytes { "replicas only from fuller disks" } else { "no replicas" };
         Some(format!(
-            "the balancer moves no replicas to node {id}, because its disk is {percent:.0} % full: free more than \
+            "the balancer moves {which} to node {id}, because its disk is {percent:.0} % full: free more than \
              {excess}, or use --shared-disk if all nodes are on one disk"
         ))
     });
-    notices.collect()
+    notices.chain(disk::space_notices(&status.space)).collect()
 }
 
 fn resizes(catalog: &Catalog) -> Vec<PartitionChange> {
@@ -87,7 +89,18 @@ fn moves(catalog: &Catalog, balancer: Option<&BalancerStatus>) -> Vec<PartitionC
 pub(super) fn encode_metrics(node: &Node, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     type Measure = fn(&NodeStatus) -> u64;
     let Some(status) = balance::local_status(node) else { return Ok(()) };
+    let space = disk::describe_space(&status.space);
     for (name, help, value) in [
+        (
+            "stator_balance_unrepaired_partitions",
+            "Partitions that lack a replica because no disk has room for it",
+            space.unrepaired_partitions as usize,
+        ),
+        (
+            "stator_balance_unabsorbed_bytes",
+            "Most bytes of replicas that would fit on no other disk after the loss of one node",
+            space.unabsorbed_bytes as usize,
+        ),
         ("stator_balance_moves", "Replica moves in progress", status.moves.len()),
         ("stator_balance_presumed_lost_nodes", "Dead nodes whose replicas are replaced", status.presumed_lost.len()),
         ("stator_balance_hot_keys", "Partition keys whose load no split can divide", status.hot_keys.len()),
@@ -117,7 +130,8 @@ mod tests {
 
     fn cluster(free_percent: &[Option<u64>]) -> BalancerStatus {
         let nodes = (1..).zip(free_percent).map(|(id, free)| {
-            let disk = free.map(|free| DiskSpace { free_bytes: free << 30, total_bytes: 100 << 30 });
+            let disk =
+                free.map(|free| DiskSpace { free_bytes: free << 30, total_bytes: 100 << 30, reserve_bytes: 1 << 30 });
             (NodeId(id), NodeStatus { disk, ..NodeStatus::default() })
         });
         BalancerStatus { nodes: nodes.collect(), ..BalancerStatus::default() }

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Administration, NODE_DOWN_TIMEOUT, streams, work};
+use super::{Administration, NODE_DOWN_TIMEOUT, disk, streams, work};
 use prost::Message;
 use stator_backup_service::admin::health::own_failure;
 use stator_catalog::{AcceleratorView, Catalog, ReplicaStatus, cluster::format_nodes};
@@ -18,7 +18,7 @@ use stator_cluster::{
 };
 use stator_environment::Environment;
 use stator_item::NodeId;
-use stator_proto::admin::{MappingLag, NodeEncryption, NodeHealth};
+use stator_proto::admin::{MappingLag, NodeDisk, NodeEncryption, NodeHealth};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
@@ -121,6 +121,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         queued_invocations: admin.runner.queued_invocations() as u64,
         mapping_lags: stator_lambda_service::admin::own_mapping_lags(&admin.node),
         encryption: Some(admin.encryption.status()),
+        disk: Some(disk::describe(&stator_cluster::disk::status(&admin.node))),
         archive_failure: own_failure(&admin.node, &admin.archive, &catalog, probe).await,
     }
 }
@@ -139,6 +140,7 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
             .push(format!("the audit log of node {node} is not being written: check the node's disk and server log"));
     }
     warnings.extend(streams::quota_warning(node, &stream_quota::usage(&admin.node), &admin.node.catalog()));
+    warnings.extend(disk::warnings(node, &stator_cluster::disk::status(&admin.node), &admin.node.catalog()));
     let refusal = admin.runner.known_sandbox_error().map(|refusal| refusal.to_string());
     warnings.extend(refusal.map(|text| text.replacen("this node", &format!("node {node}"), 1)));
     warnings
@@ -167,6 +169,11 @@ impl ClusterHealth {
     /// Returns the state of encryption at rest by node id.
     pub fn encryption(&self) -> impl Iterator<Item = (u64, NodeEncryption)> {
         self.reports.iter().filter_map(|(node, report)| Some((node.0, report.encryption.clone()?)))
+    }
+
+    /// Returns the state of the disks by node id.
+    pub fn disks(&self) -> impl Iterator<Item = (u64, NodeDisk)> {
+        self.reports.iter().filter_map(|(node, report)| Some((node.0, report.disk?)))
     }
 
     /// Returns one message for each distinct error in accessing the backup archive, naming the affected nodes.

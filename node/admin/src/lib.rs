@@ -10,6 +10,7 @@ mod audit;
 mod balance;
 mod ca;
 pub mod client;
+mod disk;
 mod encryption;
 mod function_roles;
 mod health;

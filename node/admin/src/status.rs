@@ -1,6 +1,6 @@
 //! Builds the cluster status from the catalog and from the status that each live node reports.
 
-use super::{Administration, balance, health::failed_replicas, work};
+use super::{Administration, balance, disk, health::failed_replicas, work};
 use crate::{encryption::plain_backups_notice, function_roles::unusable_roles_notice, readiness, unrestricted_notice};
 use futures::future::join_all;
 use stator_admin_common::text;
@@ -70,12 +70,7 @@ impl Administration {
             self.remote.archive_tests.cluster_health(self, archive_test_interval),
             stator_cluster::balance::status(&self.node)
         );
-        let archive_warnings = archive_health::warnings(
-            &catalog,
-            &node_health.archive_failures(),
-            self.environment.clock.wall_ms(),
-            &self.data,
-        );
+        let now_ms = self.environment.clock.wall_ms();
         let (streams, unfinished) = (node_health.streams(&catalog), node_health.work());
         let answering = snapshot.reports.keys().copied().collect();
         let cluster = catalog.identity();
@@ -91,8 +86,8 @@ impl Administration {
             stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
             ..snapshot.table(&catalog, description, totals.get(&description.id).copied().unwrap_or_default())
         };
-        let verifications = anti_entropy::verifications(&catalog, self.environment.clock.wall_ms());
-        let region_warnings = anti_entropy::warnings(&verifications, &self.data);
+        let verifications = anti_entropy::verifications(&catalog, now_ms);
+        let space = balancer.as_ref().map(|status| status.space.clone()).unwrap_or_default();
         StatusReply {
             cluster_id: cluster.map(|cluster| crate::cluster_name(cluster.cluster_id)).unwrap_or_default(),
             region: cluster.map(|cluster| cluster.region.clone()).unwrap_or_default(),
@@ -109,8 +104,9 @@ impl Administration {
             nodes: catalog.joined_nodes().map(|node| snapshot.node(&catalog, node, &self.node.impairments)).collect(),
             tables: catalog.tables().map(|description| table(description)).collect(),
             warnings: [
-                region_warnings,
-                archive_warnings,
+                disk::space_warnings(&space),
+                anti_entropy::warnings(&verifications, &self.data),
+                archive_health::warnings(&catalog, &node_health.archive_failures(), now_ms, &self.data),
                 node_health.warnings(&answering),
                 self.warnings(&catalog),
                 work::warnings(&unfinished),
@@ -119,6 +115,8 @@ impl Administration {
             notices: [notices(self, &catalog), node_health.notices(), balance::full_disk_notices(balancer.as_ref())]
                 .concat(),
             encryption: node_health.encryption().collect(),
+            disks: node_health.disks().collect(),
+            repair_space: Some(disk::describe_space(&space)),
             streams: Some(streams.all),
             work: work::encode(&unfinished),
             verifications,

@@ -228,6 +228,14 @@ fn impairment_warning(node: u64, impairment: &str) -> String {
             "the disk of node {node} is stalled: the node transfers leadership to other nodes. Check the device \
              (`dmesg`), and replace the node if the problem persists"
         ),
+        "disk_slow" => format!(
+            "the disk of node {node} cannot keep up with the writes: they are throttled if that holds for a majority \
+             of a partition's nodes. Use faster disks, or add nodes"
+        ),
+        "disk_damaged" => format!(
+            "the disk of node {node} has a damaged file: the node rebuilds the replicas that need it from the others. \
+             Check the device (`dmesg`). docs/operations/runbook.md#damaged-files"
+        ),
         "disk_full" => format!(
             "the disk of node {node} is nearly full: writes are throttled, but deletes still work. Enlarge the disk, \
              or delete items or tables that have no stream, because stream records stay for 24 hours even after \

@@ -117,6 +117,7 @@ impl NodeResources {
         }));
         let rows = RocksRows::open(&directory.rows_path(), &storage)?;
         rows.register(&mut registry);
+        node_settings.stores.data_disk.set(directory.path(), rows.space().clone());
         let (log, rows) = (Arc::new(log), Arc::new(rows));
         Ok(NodeResources { environment, registry, directory, failure, log, log_metrics, rows })
     }
@@ -271,7 +272,8 @@ fn start_services(
     let storage = (data.as_path(), &node_settings.encryption);
     let functions = functions::open(function_settings, storage, endpoints, node, buckets, &mut opened.registry)?;
     let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
-    stator_cluster::balance::set_probe(node, crate::resources::probe((!is_disk_shared).then(|| data.clone())));
+    let probe = crate::resources::probe((!is_disk_shared).then(|| data.clone()), opened.rows.space().clone());
+    stator_cluster::balance::set_probe(node, probe);
     let settings = node_settings.all_settings();
     let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
     let archive = node_settings.stores.open(node, data, opened.rows.clone(), split_bytes, scale, &mut opened.registry);

@@ -18,7 +18,7 @@ use stator_catalog::TimeScale;
 use stator_cluster::Node;
 use stator_cluster_backup_service::ClusterBackup;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects, Rows};
-use stator_objects::{FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
+use stator_objects::{DataDisk, FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
@@ -45,6 +45,7 @@ pub struct ObjectStores {
     buckets_location: BucketsLocation,
     buckets_are_default: bool,
     folders: Vec<PathBuf>,
+    pub(crate) data_disk: DataDisk,
 }
 
 impl ObjectStores {
@@ -57,6 +58,11 @@ impl ObjectStores {
             ArchiveLocation::S3(location) => (None, Some(location.clone())),
         };
         let mut folders = Vec::from_iter(archive_folder.clone());
+        let data_disk = DataDisk::default();
+        let archive: Arc<dyn Objects> = match &archive_folder {
+            Some(folder) => Arc::new(FolderObjects::new(folder.clone()).beside(data_disk.clone())),
+            None => archive_at(&location, access)?,
+        };
         let buckets_location = settings.buckets.clone().unwrap_or(BucketsLocation::Folder(default_buckets(&data)));
         let buckets: Option<Arc<dyn Buckets>> = match buckets_location.clone() {
             BucketsLocation::None => None,
@@ -64,14 +70,14 @@ impl ObjectStores {
             BucketsLocation::Folder(folder) => {
                 check_outside_buckets(&folder, [&data].into_iter().chain(&access.archive_key_file))?;
                 folders.push(folder.clone());
-                Some(Arc::new(FolderBuckets::new(folder, archive_folder)))
+                Some(Arc::new(FolderBuckets::new(folder, archive_folder).beside(data_disk.clone())))
             }
         };
         let tokens = ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"];
         let tokens = tokens.into_iter().filter_map(variable).map(PathBuf::from);
         let outside = folders.iter().filter(|folder| !folder.starts_with(&data)).cloned();
         Ok(ObjectStores {
-            archive: archive_at(&location, access)?,
+            archive,
             archive_is_default: access.archive.is_none(),
             archive_keys: access.keys()?,
             archive_interval: settings.archive_interval.unwrap_or(interval),
@@ -81,6 +87,7 @@ impl ObjectStores {
             buckets_location,
             buckets_are_default: settings.buckets.is_none(),
             folders,
+            data_disk,
         })
     }
 

@@ -12,6 +12,8 @@ pub(crate) fn shorten_jobs(settings: &mut AllSettings, scale: TimeScale) {
         &mut settings.dynamodb.shard_retention,
         &mut settings.global_tables.anti_entropy.interval,
         &mut settings.jobs.balancer.merge_after,
+        &mut settings.cluster.scrub_interval,
+        &mut settings.cluster.forecast_window,
     ];
     shorten(periods, scale);
 }

@@ -3,7 +3,9 @@
 use crate::{tasks::Incarnation, world::World};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_environment::{DiskError, DoneCallback, Environment, RaftLog, ReplicaLogState};
+use stator_environment::{
+    DiskError, DoneCallback, Environment, Family, FreeSpace, KeyRange, RaftLog, ReplicaLogState, Rows,
+};
 use stator_item::ReplicaId;
 use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
 use std::{
@@ -81,7 +83,7 @@ impl Disk {
                 loop {
                     let wait = world.with_rng(|rng| rng.between(Duration::from_millis(200), max));
                     flushing.sleep(wait).await;
-                    if stator_environment::Rows::flush(&*rows).is_err() {
+                    if rows.flush().is_err() {
                         return;
                     }
                 }
@@ -109,6 +111,37 @@ impl Disk {
         self.rows.fail(failure.clone());
         self.log.fail(failure.clone());
         self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// Damages a file that holds all rows of `family`, so that none can be read.
+    pub fn damage_all(&self, family: Family) {
+        let all = KeyRange { start: Bytes::new(), end: None };
+        self.rows.damage_file(family, all.clone(), all);
+    }
+
+    /// Damages a file that holds all rows of one family, so that those of one table or partition cannot be read.
+    /// `choice` selects both, and whether the scrubber finds the damage at once or only a read does.
+    pub fn damage(&self, choice: u64) {
+        let family = [Family::Items, Family::Items, Family::Changes, Family::State][(choice % 4) as usize];
+        let [start, end] = [0, 1].map(|next| Bytes::from(((choice >> 8) % 8 + next).to_be_bytes().to_vec()));
+        let all = KeyRange { start: Bytes::new(), end: None };
+        if self.rows.damage_file(family, all, KeyRange { start, end: Some(end) }) && choice & 4 == 0 {
+            let files = self.rows.files();
+            files.list().into_iter().flatten().for_each(|file| drop(files.verify(file.number)));
+        }
+    }
+
+    /// Gives the disk a size, with `spare_bytes` above its reserve.
+    pub fn shrink(&self, spare_bytes: u64) {
+        let reserve_bytes = 64 << 10;
+        self.rows.set_free_space(Some(FreeSpace { free_bytes: reserve_bytes + spare_bytes, reserve_bytes }));
+    }
+
+    /// Undoes [`damage`](Disk::damage), [`shrink`](Disk::shrink) and delays of writes.
+    pub fn heal(&self) {
+        self.rows.undo_damage();
+        self.rows.set_free_space(None);
+        self.rows.set_write_delay(Duration::ZERO);
     }
 
     pub fn has_failed(&self) -> bool {

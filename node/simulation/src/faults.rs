@@ -1,8 +1,14 @@
 //! Fault injection. A run's faults are generated from the seed in advance, so that a failing run can be repeated with a
 //! subset of them to find the ones that matter.
 
-use crate::{cluster::Cluster, disk::HANGS, network::NetworkConditions, stores::StoreFault, world::Rng};
-use stator_environment::DiskError;
+use crate::{
+    cluster::Cluster,
+    disk::{Disk, HANGS},
+    network::NetworkConditions,
+    stores::StoreFault,
+    world::Rng,
+};
+use stator_environment::{DiskError, WRITES_STOPPED};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -38,6 +44,12 @@ pub enum Fault {
     FailingDisk(u64),
     FullDisk(u64),
     CorruptDisk(u64),
+    /// One of a node's files of rows is damaged. The second number selects the rows.
+    DamagedFile(u64, u64),
+    /// A node's flushes fall behind, so that its writes must wait this long, or stop.
+    WriteStall(u64, Option<Duration>),
+    /// A node's disk has only this many bytes free above its reserve.
+    SmallDisk(u64, u64),
     /// A node's wall clock jumps by the given number of milliseconds.
     ClockJump(u64, i64),
     /// Node 2's wall clock jumps by a month: forward if `true`, else back. This fault always hits the same node,
@@ -101,9 +113,12 @@ pub enum Kind {
     Remove,
     /// Object store faults. Only runs with backups have them; a seed never picks this kind at random.
     Store,
-    /// Shifts all wall clocks. This kind and `SlowPartitions` are injected in addition to the kinds that a seed picks.
+    /// Shifts all wall clocks. This kind and the later ones are injected in addition to the kinds that a seed picks.
     AllClocks,
     SlowPartitions,
+    DamagedFile,
+    WriteStall,
+    SmallDisk,
 }
 
 /// The fault kinds that a seed picks from. A kind that is listed more often is more likely, which favours faults that
@@ -160,6 +175,9 @@ fn fault(kind: Kind, all: &[Kind], rng: &mut Rng) -> Fault {
         Kind::FailingDisk => Fault::FailingDisk(one),
         Kind::FullDisk => Fault::FullDisk(one),
         Kind::CorruptDisk => Fault::CorruptDisk(one),
+        Kind::DamagedFile => Fault::DamagedFile(one, other),
+        Kind::WriteStall => Fault::WriteStall(one, (other % 3 == 0).then(|| Duration::from_millis(other % 700))),
+        Kind::SmallDisk => Fault::SmallDisk(one, other % (32 << 10)),
         // In runs that remove nodes, do not make a clock jump by a month. If only one node remains, it has no other
         // clock against which to detect the jump.
         Kind::ClockJump if other % 3 == 0 && !all.contains(&Kind::Remove) => Fault::WrongMonth(rng.chance(500)),
@@ -246,12 +264,7 @@ impl Fault {
                 nodes.iter().filter(|other| **other != one).for_each(|other| cut_both(one, *other));
             }
             Fault::OneWayPartition(from, to) => cluster.network.cut(choose(from), choose(to)),
-            Fault::Ring => {
-                for (at, one) in nodes.iter().enumerate() {
-                    let far = |other: &usize| at.abs_diff(*other) > 1 && at.abs_diff(*other) + 1 < nodes.len();
-                    (0..nodes.len()).filter(far).for_each(|other| cluster.network.cut(*one, nodes[other]));
-                }
-            }
+            Fault::Ring => cut_to_ring(cluster, &nodes),
             Fault::SlowDisk(number) => cluster.set_disk_speed(choose(number), Duration::from_millis(400)),
             Fault::HangingDisk(number) => cluster.set_disk_speed(choose(number), Duration::from_secs(20)),
             Fault::StalledDisk(number) => cluster.set_disk_speed(choose(number), HANGS),
@@ -263,6 +276,11 @@ impl Fault {
             Fault::CorruptDisk(number) => {
                 cluster.fail_disk(choose(number), &DiskError::Damaged("checksum mismatch".to_owned()));
             }
+            Fault::DamagedFile(number, choice) => _ = cluster.disk(choose(number), |disk| disk.damage(choice)),
+            Fault::WriteStall(number, delay) => {
+                cluster.disk(choose(number), |disk| disk.rows.set_write_delay(delay.unwrap_or(WRITES_STOPPED)));
+            }
+            Fault::SmallDisk(number, spare_bytes) => _ = cluster.disk(choose(number), |disk| disk.shrink(spare_bytes)),
             Fault::ClockJump(number, by_ms) => cluster.jump(choose(number), by_ms),
             Fault::WrongMonth(is_ahead) => cluster.jump(NodeId(2), if is_ahead { MONTH_MS } else { -MONTH_MS }),
             Fault::AllClocks(by_ms) => cluster.shift_all_clocks(by_ms),
@@ -293,6 +311,13 @@ impl Fault {
     }
 }
 
+fn cut_to_ring(cluster: &Cluster, nodes: &[NodeId]) {
+    for (at, one) in nodes.iter().enumerate() {
+        let far = |other: &usize| at.abs_diff(*other) > 1 && at.abs_diff(*other) + 1 < nodes.len();
+        (0..nodes.len()).filter(far).for_each(|other| cluster.network.cut(*one, nodes[other]));
+    }
+}
+
 /// Delays log replication for every third partition, including partitions that are created later, such as those of a
 /// restored table.
 fn slow_down(cluster: &Arc<Cluster>, first: u64, delay: Duration) {
@@ -319,6 +344,7 @@ pub fn heal(cluster: &Arc<Cluster>) {
     for node in cluster.nodes() {
         cluster.resume(node);
         cluster.set_disk_speed(node, Duration::from_millis(5));
+        cluster.disk(node, Disk::heal);
         if cluster.has_failed_disk(node) {
             cluster.kill(node);
         }

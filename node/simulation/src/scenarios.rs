@@ -14,6 +14,7 @@ mod catching_up;
 pub(crate) mod consumers;
 pub(crate) mod context;
 mod damage;
+mod disks;
 mod entries;
 mod impairments;
 mod indexes;

@@ -99,6 +99,17 @@ impl Mix {
         self
     }
 
+    /// Adds damaged files, write stalls and small disks, each to an eighth of the mixed seeds.
+    fn with_disk_faults(mut self, seed: u64, settings: &RunSettings) -> Mix {
+        let rng = &mut Rng::new(seed ^ 0xd15c_fa17_d15c_fa17);
+        for kind in [Kind::DamagedFile, Kind::WriteStall, Kind::SmallDisk] {
+            if rng.chance(125) && settings.kinds.is_empty() && settings.workloads.is_empty() {
+                self.faults = with_kind(kind, rng, self.faults);
+            }
+        }
+        self
+    }
+
     /// Adds the workloads and faults that test interactions between database features. If the workloads were chosen
     /// explicitly, the faults are changed only if `cross-feature` is among them.
     fn with_cross_feature(mut self, seed: u64, settings: &RunSettings) -> Mix {
@@ -256,6 +267,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
     .with_limit(&mut later_rng)
     .with_archive(seed, settings)
     .with_balancer(seed, settings)
+    .with_disk_faults(seed, settings)
 }
 
 /// Randomizes the node settings. Tiny Raft logs force snapshots, short idle timeouts make Raft groups quiesce, tiny

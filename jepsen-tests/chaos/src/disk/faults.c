@@ -1,6 +1,6 @@
 /* LD_PRELOAD library that fails or delays writes and syncs of files under CHAOS_DISK_DATA. The file CHAOS_DISK_MODE
-   selects the current fault: "full", "fail", "slow MS", or empty for none. Every affected call appends one byte to
-   the file CHAOS_DISK_HITS. */
+   selects the current fault: "full", "fail", "slow MS", "block" (syncs of SST files wait until the mode changes), or
+   empty for none. Every affected call appends one byte to the file CHAOS_DISK_HITS. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -13,9 +13,9 @@
 #include <time.h>
 #include <unistd.h>
 
-enum mode { HEALTHY, FULL, FAIL, SLOW };
+enum mode { HEALTHY, FULL, FAIL, SLOW, BLOCK };
 
-static int is_ours(int fd) {
+static int is_ours(int fd, const char *suffix) {
     char link[64], path[4096];
     const char *data = getenv("CHAOS_DISK_DATA");
     if (!data) return 0;
@@ -23,6 +23,8 @@ static int is_ours(int fd) {
     ssize_t length = readlink(link, path, sizeof path - 1);
     size_t own = strlen(data);
     if (length < 0 || (size_t)length < own || strncmp(path, data, own)) return 0;
+    size_t end = strlen(suffix);
+    if ((size_t)length < end || strncmp(path + length - end, suffix, end)) return 0;
     /* Match whole path components: "node-1.log" is not under "node-1". */
     return (size_t)length == own || path[own] == '/';
 }
@@ -34,7 +36,8 @@ static enum mode mode(int fd, int *ms) {
     if (control < 0) return HEALTHY;
     ssize_t length = syscall(SYS_read, control, text, sizeof text - 1);
     syscall(SYS_close, control);
-    if (length <= 0 || !is_ours(fd)) return HEALTHY;
+    if (length <= 0 || !is_ours(fd, "")) return HEALTHY;
+    if (!strncmp(text, "block", 5)) return is_ours(fd, ".sst") ? BLOCK : HEALTHY;
     if (!strncmp(text, "full", 4)) return FULL;
     if (!strncmp(text, "fail", 4)) return FAIL;
     if (!strncmp(text, "slow", 4)) { *ms = atoi(text + 4); return SLOW; }
@@ -62,6 +65,10 @@ static int sync_gate(int fd) {
         nanosleep(&wait, 0);
         return 0;
     }
+    case BLOCK:
+        hit();
+        while (mode(fd, &ms) == BLOCK) usleep(10000);
+        return 0;
     default:
         return 0;
     }

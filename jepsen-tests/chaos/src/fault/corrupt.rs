@@ -1,5 +1,5 @@
-//! Flips a bit in a node's files. The node must refuse to start, or stop when it reads the corrupt data, and must never
-//! serve that data. Afterwards it is replaced by a new node, as an operator would do.
+//! Flips a bit in a node's files. The node must refuse to start, stop or repair the file, and must never serve the
+//! corrupt data. Afterwards it is replaced by a new node.
 
 use super::{
     Fault, Target,

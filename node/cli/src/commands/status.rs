@@ -2,6 +2,7 @@
 //! JSON.
 
 mod balance;
+mod disk;
 mod encryption;
 mod frame;
 mod work;
@@ -120,8 +121,8 @@ fn print(status: &StatusReply, with_partitions: bool) {
             Size(storage.memory_max_bytes)
         ));
     }
-    output::line(&archive(status.archive.as_ref()));
-    encryption::lines(status).iter().for_each(|line| output::line(line));
+    let lines = [disk::lines(status), vec![archive(status.archive.as_ref())], encryption::lines(status)];
+    lines.iter().flatten().for_each(|line| output::line(line));
     status.notices.iter().for_each(|notice| output::line(&format!("note: {notice}")));
     status.verifications.iter().for_each(|table| output::line(&super::anti_entropy::status_line(table)));
     if let Some(all) = status.streams.filter(|all| all.bytes > 0) {
@@ -238,6 +239,7 @@ fn as_json(status: &StatusReply) -> Value {
             "start_count": node.start_counter, "last_seen_ms_ago": node.last_seen_ms_ago,
             "accelerator": node.accelerator, "impairments": node.impairments,
             "encryption": status.encryption.get(&node.id).map(encryption::as_json),
+            "disk": status.disks.get(&node.id).map(disk::as_json),
             "queued_invocations": status.queued_invocations.get(&node.id).copied().unwrap_or(0),
         })
     });
@@ -280,6 +282,7 @@ fn as_json(status: &StatusReply) -> Value {
         "archive": archive, "streams": status.streams.map(streams_as_json),
         "anti_entropy": status.verifications.iter().map(super::anti_entropy::status_json).collect::<Vec<_>>(),
         "balance": status.balance.as_ref().map(balance::as_json),
+        "repair_space": status.repair_space.map(disk::space_as_json),
         "work": status.work.iter().map(work::as_json).collect::<Vec<_>>(),
         "storage": {
             "log_bytes": storage.log_bytes, "rows_bytes": storage.rows_bytes, "free_bytes": storage.free_bytes,

@@ -8,7 +8,7 @@ use crate::{
     resize::LoadLimits,
     round::Round,
     settings::AVERAGED_MEASUREMENTS,
-    status::{BalancerStatus, Drains},
+    status::{BalancerStatus, Drains, SpaceStatus},
     view::{ClusterView, PartitionStats},
 };
 use stator_backoff::Backoff;
@@ -53,6 +53,7 @@ pub struct Balancer {
     reported: BTreeMap<NodeId, Reported>,
     lost_nodes: LostNodes,
     drains: Drains,
+    space: SpaceStatus,
     measurements: u32,
     next_measurement: Duration,
     /// The catalog's revision in the last round.
@@ -71,6 +72,7 @@ impl Balancer {
             reported: BTreeMap::new(),
             lost_nodes: LostNodes::default(),
             drains: Drains::default(),
+            space: SpaceStatus::default(),
             measurements: 0,
             next_measurement: Duration::ZERO,
             revision: 0,
@@ -118,6 +120,9 @@ impl Balancer {
         let mode = if is_due && self.hold_until_ms.is_none() { self.settings.mode } else { Mode::Off };
         let round = Round::new(catalog, &self.view, &self.settings);
         let reclassified = if is_measurement { reclassified(&round) } else { Vec::new() };
+        if is_measurement {
+            self.space = SpaceStatus::of(&round);
+        }
         let moves = moves(round, mode);
         for (id, is_hot, is_cold) in reclassified {
             let (stats, now) = (self.view.partitions.entry(id).or_default(), self.view.now);
@@ -257,7 +262,7 @@ impl Balancer {
     /// received of its snapshot.
     pub fn status(&mut self, catalog: &Catalog, received: &BTreeMap<ReplicaId, u64>) -> BalancerStatus {
         let mut status = BalancerStatus::of(catalog, &self.view, &self.settings, received);
-        status.hold_until_ms = self.hold_until_ms;
+        (status.hold_until_ms, status.space) = (self.hold_until_ms, self.space.clone());
         self.drains.estimate(catalog, &mut status, self.view.now);
         status
     }

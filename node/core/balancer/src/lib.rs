@@ -18,6 +18,7 @@ pub mod report;
 mod resize;
 mod round;
 mod settings;
+mod space;
 pub mod status;
 mod streams;
 #[cfg(test)]

@@ -132,14 +132,31 @@ fn better_members(round: &Round<'_>, group: &Group<'_>) -> Option<MembershipProp
     Some(MembershipProposal { partition: partition.id, epoch: partition.epoch, keep, add })
 }
 
+/// Returns whether a repair may put a replica of the group on the node. A partition keeps fewer replicas rather than
+/// stop the writes to all tables. The catalog is small, and a lost replica makes room for its own replacement.
+fn fits(round: &Round<'_>, group: &Group<'_>, node: NodeId) -> bool {
+    group.id() == PartitionId::CATALOG || group.is_on(node) || round.nodes[node].has_room(group.stats.bytes)
+}
+
+/// Returns whether the group is short of a replica only because no disk has room for it.
+pub(crate) fn lacks_space(round: &Round<'_>, group: &Group<'_>) -> bool {
+    let is_kept = |member: &&Member| round.nodes[member.node].is_usable && !round.catalog.is_lost(member.replica);
+    let kept = || group.description.members.iter().filter(is_kept);
+    let live = round.nodes.iter().filter(|(_, node)| node.is_usable && node.is_alive).map(|(id, _)| id);
+    let mut candidates = live.filter(|id| kept().all(|member| member.node != *id)).peekable();
+    needs_repair(round, group)
+        && kept().count() < target_replica_count(round.catalog, group.description, round.usable_count)
+        && candidates.peek().is_some()
+        && !candidates.any(|node| fits(round, group, node))
+}
+
 /// Picks a live node for another replica of a group that has replicas on `taken`. A node that is busy receiving
 /// snapshots is still preferred to one in a worse zone, and the repair then waits for it.
 fn next_node(round: &Round<'_>, group: &Group<'_>, taken: &[NodeId]) -> Option<NodeId> {
     let nodes = &round.nodes;
     let free = nodes.iter().filter(|(id, node)| node.is_usable && node.is_alive && !taken.contains(id));
-    let best = free.min_by_key(|(_, node)| {
+    let best = free.filter(|(id, _)| fits(round, group, *id)).min_by_key(|(_, node)| {
         (
-            // A full disk would refuse the snapshot, and the repair would choose the same node again and again.
             !node.is_healthy || node.is_disk_above(DISK_USED_MAX, group.stats.bytes),
             taken.iter().any(|other| nodes[*other].is_usable && nodes[*other].zone == node.zone),
             node.is_disk_above(DISK_TARGET_MAX, group.stats.bytes),

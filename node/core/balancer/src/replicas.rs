@@ -10,8 +10,10 @@ use std::cmp::{Ordering, Reverse};
 
 /// Replicas leave a disk of which more than this fraction is used.
 pub(crate) const DISK_USED_MAX: f64 = 0.85;
-/// No move fills a disk beyond this fraction, except for a repair that has no other choice.
+/// A move fills a disk beyond this fraction only to relieve a fuller one, or as a repair that has no other choice.
 pub(crate) const DISK_TARGET_MAX: f64 = 0.75;
+/// The fraction by which such a disk must stay emptier than the other, so that noise never reverses the move.
+const DISK_DIFFERENCE_MIN: f64 = 0.01;
 
 /// Compares how many of the group's other replicas share a zone with `to` and with `from`. `Less` is an improvement.
 fn compare_zones(round: &Round<'_>, group: &Group<'_>, from: NodeId, to: NodeId) -> Ordering {
@@ -46,10 +48,17 @@ pub(crate) fn can_receive(round: &Round<'_>, group: &Group<'_>, from: NodeId, to
     let node = &round.nodes[to];
     node.is_healthy
         && round.has_slots(node.slots_in, group)
-        && !node.is_disk_above(DISK_TARGET_MAX, group.stats.bytes)
+        && has_space(round, group, from, to)
         && node.streams.has_room_for(group)
         && !group.is_on(to)
         && compare_zones(round, group, from, to).is_le()
+}
+
+/// Returns whether the disk of `to` allows it to take over the group's replica on `from`.
+pub(crate) fn has_space(round: &Round<'_>, group: &Group<'_>, from: NodeId, to: NodeId) -> bool {
+    let (node, bytes) = (&round.nodes[to], group.stats.bytes);
+    let source = round.nodes[from].disk.map_or(0.0, |disk| disk.fraction_with(-(bytes as f64)));
+    node.has_room(bytes) && !node.is_disk_above(DISK_TARGET_MAX.max(source - DISK_DIFFERENCE_MIN), bytes)
 }
 
 /// Proposes to move a replica of the group at position `at`. If the replica leads, the leadership follows it.
@@ -105,7 +114,8 @@ pub(crate) fn relieve_disks(round: &mut Round<'_>) {
     let full: Vec<NodeId> = round.nodes.iter().map(|(id, _)| id).filter(|id| is_full(round, *id)).collect();
     for from in full {
         let mut targets = round.nodes.ranked(Measure::Bytes);
-        targets.retain(|to| round.has_free_slot(*to) && !round.nodes[*to].is_disk_above(DISK_TARGET_MAX, 0));
+        targets.retain(|to| *to != from && round.has_free_slot(*to) && round.nodes[*to].has_room(0));
+        targets.sort_by_key(|to| round.nodes[*to].is_disk_above(DISK_TARGET_MAX, 0));
         let mut largest = if targets.is_empty() { Vec::new() } else { round.nodes[from].groups.clone() };
         largest.sort_by_key(|at| Reverse(round.groups[*at].stats.bytes));
         for at in largest {

@@ -52,6 +52,8 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// The size of the file system.
     pub total_bytes: u64,
+    /// With less free space than this, the node refuses its clients' writes.
+    pub reserve_bytes: u64,
 }
 
 /// A partition's size and load, as measured by its leader.

@@ -3,6 +3,7 @@
 
 use crate::{
     Move, Settings,
+    space::Disk,
     streams::StreamSpace,
     view::{ClusterView, PartitionStats},
 };
@@ -52,8 +53,7 @@ pub(crate) struct Node {
     pub amounts: [f64; 3],
     /// The node's capacity for each [`Measure`], in any unit that all nodes share.
     pub capacities: [f64; 3],
-    /// The used and the total bytes of the disk.
-    disk: Option<(f64, f64)>,
+    pub disk: Option<Disk>,
     pub streams: StreamSpace,
     pub slots_in: u32,
     pub slots_out: u32,
@@ -72,11 +72,16 @@ impl Node {
 
     /// Returns whether more than `fraction` of the disk would be used after adding `bytes`.
     pub fn is_disk_above(&self, fraction: f64, bytes: u64) -> bool {
-        self.disk.is_some_and(|(used, total)| used + bytes as f64 > fraction * total)
+        self.disk.is_some_and(|disk| disk.fraction_with(bytes as f64) > fraction)
+    }
+
+    /// Returns whether a new replica of this size fits on the disk, or the disk is unknown.
+    pub fn has_room(&self, bytes: u64) -> bool {
+        self.disk.is_none_or(|disk| disk.has_room(bytes))
     }
 
     fn use_disk(&mut self, bytes: f64) {
-        self.disk.iter_mut().for_each(|(used, _)| *used += bytes);
+        self.disk.iter_mut().for_each(|disk| disk.used += bytes);
     }
 }
 
@@ -113,9 +118,7 @@ impl Nodes {
             node.is_usable = !view.presumed_lost.contains(&id);
             node.is_healthy = node.is_usable && node.is_alive && !view.impaired.contains(&id);
             node.streams.quota_bytes = resources(id).stream_quota_bytes;
-            node.disk = resources(id)
-                .disk
-                .map(|disk| (disk.total_bytes.saturating_sub(disk.free_bytes) as f64, disk.total_bytes as f64));
+            node.disk = resources(id).disk.map(Disk::from);
         }
         nodes.set_capacities(Measure::Load, |id| resources(id).millicores.map(u64::from));
         nodes.set_capacities(Measure::Bytes, |id| resources(id).disk.map(|disk| disk.total_bytes));

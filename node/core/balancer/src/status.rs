@@ -1,6 +1,9 @@
 //! The balancer's view of the cluster, for operators.
 
-pub use crate::report::DiskSpace;
+pub use crate::{
+    report::DiskSpace,
+    space::{NodeLoss, SpaceStatus},
+};
 
 use crate::{Settings, replicas::DISK_TARGET_MAX, view::ClusterView};
 use serde::{Deserialize, Serialize};
@@ -28,6 +31,8 @@ pub struct BalancerStatus {
     pub hold_until_ms: Option<u64>,
     /// The partition keys that make their partitions hot, busiest first.
     pub hot_keys: Vec<HotKey>,
+    /// The rules that wait for disk space, as of the last measurement.
+    pub space: SpaceStatus,
 }
 
 /// A node's current share of the cluster's data and work.
@@ -50,10 +55,11 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// Returns the bytes to free on the node's disk before replicas move to it, or `None` if it has room.
+    /// Returns the bytes to free on the node's disk before replicas move to it from any other, or `None` if they do.
     pub fn disk_excess_bytes(&self) -> Option<u64> {
         let disk = self.disk?;
-        let allowed = (DISK_TARGET_MAX * disk.total_bytes as f64) as u64;
+        let above_reserve = disk.total_bytes.saturating_sub(disk.reserve_bytes);
+        let allowed = ((DISK_TARGET_MAX * disk.total_bytes as f64) as u64).min(above_reserve);
         disk.total_bytes.saturating_sub(disk.free_bytes).checked_sub(allowed).filter(|excess| *excess > 0)
     }
 }

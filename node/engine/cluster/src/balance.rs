@@ -6,7 +6,7 @@ pub(crate) mod sizes;
 
 pub use stator_balancer::{
     report::Resources,
-    status::{BalancerStatus, DiskSpace, DrainStatus, HotKey, MoveStatus, NodeStatus},
+    status::{BalancerStatus, DiskSpace, DrainStatus, HotKey, MoveStatus, NodeLoss, NodeStatus, SpaceStatus},
 };
 
 pub(crate) use reporter::report;

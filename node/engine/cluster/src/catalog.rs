@@ -14,6 +14,6 @@ pub(crate) use client::{CatalogClient, wake};
 pub use copy::CatalogCopy;
 pub(crate) use messages::{Answer, Message, decode, encode};
 pub use messages::{ReplicaReport, Report};
-pub(crate) use state_machine::removed_key;
 pub use state_machine::stored_catalog;
+pub(crate) use state_machine::{CatalogStateMachine, key_range, removed_key, scrub_key};
 pub(crate) use watcher::CatalogWatcher;

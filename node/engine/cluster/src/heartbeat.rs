@@ -62,7 +62,8 @@ pub(crate) fn answer(host: &Host) -> Answer {
     let (revision, Reading { machine_ms: wall_ms, cluster_ms }) =
         (catalog.revision(), host.clock.read_for_comparison());
     let (impairments, full_streams) = (host.impairments.of(host.node), host.balance.streams.full_on(host.node));
-    Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams }
+    let disk = host.impairments.disk(host.node);
+    Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams, disk }
 }
 
 /// Sends heartbeats to all other nodes and records when each one last responded.
@@ -180,7 +181,8 @@ impl Heartbeats {
         let reply =
             client.network.call(node, Service::Catalog, encode(&Message::Heartbeat), self.settings.dead_after).await;
         let answer = reply.ok().and_then(|bytes| decode(&bytes));
-        let Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams }) = answer
+        let Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams, disk }) =
+            answer
         else {
             return;
         };
@@ -199,6 +201,7 @@ impl Heartbeats {
         self.host.accelerators.record_address(node, accelerator);
         self.host.impairments.record(node, Some(impairments));
         self.host.balance.streams.set_full_on(node, full_streams);
+        self.host.impairments.update_disk(node, |known| *known = disk);
         self.update_cluster_time();
     }
 

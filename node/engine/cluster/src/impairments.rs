@@ -4,7 +4,7 @@
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{Member, Role};
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A fault that makes a node a poor choice for Raft leadership. Ordered from least to most severe.
@@ -14,7 +14,11 @@ pub enum Impairment {
     ClockWrong,
     /// The free disk space has dropped to the configured reserve or below.
     DiskFull,
-    /// A recent sync of the Raft log took more than a second.
+    /// A file of rows is damaged, and has not been removed yet.
+    DiskDamaged,
+    /// For the last second, writes have had to wait for flushes or compactions.
+    DiskSlow,
+    /// Recently, a sync of the Raft log took more than a second, or the disk was slow.
     DiskStalled,
 }
 
@@ -24,32 +28,73 @@ impl Impairment {
         match self {
             Impairment::ClockWrong => "clock_wrong",
             Impairment::DiskFull => "disk_full",
+            Impairment::DiskDamaged => "disk_damaged",
+            Impairment::DiskSlow => "disk_slow",
             Impairment::DiskStalled => "disk_stalled",
         }
     }
 }
 
+/// What the background work of other nodes must know about a node's disk.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct DiskReport {
+    /// Whether the free space is too close to the reserve for background work to add data.
+    pub lacks_room: bool,
+    pub has_damaged_file: bool,
+    /// The partitions whose replica needs a damaged file, and those whose replica waits for a snapshot.
+    pub damaged: BTreeSet<PartitionId>,
+    pub installing: BTreeSet<PartitionId>,
+}
+
 /// The faults, such as a full disk, of this node and of all nodes that respond to its heartbeats.
 #[derive(Default)]
-pub struct Impairments(RwLock<BTreeMap<NodeId, BTreeSet<Impairment>>>);
+pub struct Impairments {
+    faults: RwLock<BTreeMap<NodeId, BTreeSet<Impairment>>>,
+    disks: RwLock<BTreeMap<NodeId, DiskReport>>,
+}
 
 impl Impairments {
     pub fn of(&self, node: NodeId) -> BTreeSet<Impairment> {
-        self.0.read().get(&node).cloned().unwrap_or_default()
+        self.faults.read().get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Returns whether background work must add no data on the node. This begins before its disk is full for clients.
+    pub fn lacks_room(&self, node: NodeId) -> bool {
+        self.disks.read().get(&node).is_some_and(|disk| disk.lacks_room)
+    }
+
+    /// Returns a member of a group on which background work must add no data, if there is one.
+    pub fn member_without_room(&self, members: &[Member]) -> Option<NodeId> {
+        members.iter().map(|member| member.node).find(|node| self.lacks_room(*node))
+    }
+
+    pub(crate) fn has_intact_replica(&self, node: NodeId, partition: PartitionId) -> bool {
+        let is_intact = |disk: &DiskReport| !disk.damaged.contains(&partition) && !disk.installing.contains(&partition);
+        self.disks.read().get(&node).is_some_and(is_intact)
+    }
+
+    pub(crate) fn disk(&self, node: NodeId) -> DiskReport {
+        self.disks.read().get(&node).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn update_disk(&self, node: NodeId, change: impl FnOnce(&mut DiskReport)) {
+        change(self.disks.write().entry(node).or_default());
     }
 
     /// Records the faults (such as a full disk) that a node reported. `None` means that the node has stopped
     /// responding.
     pub(crate) fn record(&self, node: NodeId, impairments: Option<BTreeSet<Impairment>>) {
-        match impairments {
-            Some(impairments) => self.0.write().insert(node, impairments),
-            None => self.0.write().remove(&node),
-        };
+        if let Some(impairments) = impairments {
+            self.faults.write().insert(node, impairments);
+        } else {
+            self.faults.write().remove(&node);
+            self.disks.write().remove(&node);
+        }
     }
 
     /// Sets or clears one fault (such as a full disk) of a node. Returns whether the state changed.
     pub(crate) fn set(&self, node: NodeId, impairment: Impairment, is_impaired: bool) -> bool {
-        let mut nodes = self.0.write();
+        let mut nodes = self.faults.write();
         let impairments = nodes.entry(node).or_default();
         if is_impaired { impairments.insert(impairment) } else { impairments.remove(&impairment) }
     }
@@ -61,15 +106,21 @@ impl Impairments {
     /// disk, unless a majority of the voters has free space. So one full disk out of three does not block writes that
     /// the other nodes receive.
     pub(crate) fn full_disk(&self, own: NodeId, members: &[Member]) -> Option<NodeId> {
-        let nodes = self.0.read();
-        let is_full = |node: &NodeId| nodes.get(node).map(|impairments| impairments.contains(&Impairment::DiskFull));
-        if is_full(&own) == Some(true) && members.iter().any(|member| member.node == own) {
+        let is_full = self.faults.read().get(&own).is_some_and(|faults| faults.contains(&Impairment::DiskFull));
+        if is_full && members.iter().any(|member| member.node == own) {
             return Some(own);
         }
+        self.needed_voter_with(Impairment::DiskFull, members)
+    }
+
+    /// Returns a voter that has this fault, unless a majority of the voters responds and is free of it.
+    pub(crate) fn needed_voter_with(&self, fault: Impairment, members: &[Member]) -> Option<NodeId> {
+        let nodes = self.faults.read();
+        let has_fault = |node: &NodeId| nodes.get(node).map(|faults| faults.contains(&fault));
         let voters = || members.iter().filter(|member| member.role == Role::Voter).map(|voter| voter.node);
-        let full = voters().find(|voter| is_full(voter) == Some(true))?;
-        let with_space = voters().filter(|voter| is_full(voter) == Some(false));
-        (2 * with_space.count() <= voters().count()).then_some(full)
+        let impaired = voters().find(|voter| has_fault(voter) == Some(true))?;
+        let others = voters().filter(|voter| has_fault(voter) == Some(false));
+        (2 * others.count() <= voters().count()).then_some(impaired)
     }
 }
 

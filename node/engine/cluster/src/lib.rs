@@ -14,6 +14,7 @@ mod clock;
 pub mod clone;
 mod contributors;
 mod decommission;
+pub mod disk;
 mod error;
 mod forward;
 pub mod health;

@@ -12,6 +12,6 @@ stator_environment::metrics! {
             "Times that fetched changes did not lead to the sender's catalog, so that the whole catalog was fetched",
         pub nodes_alive: Gauge => "Nodes that responded to a recent heartbeat, plus this node",
         pub impaired: Family<[(&'static str, &'static str); 1], Gauge> =>
-            "1 while this node's disk is stalled or nearly full, or its clock is wrong",
+            "1 while this node's disk is stalled, slow, damaged or nearly full, or its clock is wrong",
     }
 }

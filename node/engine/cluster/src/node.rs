@@ -5,6 +5,7 @@ use crate::{
     capacity_grants::CapacityRequester,
     catalog::{CatalogClient, CatalogCopy, CatalogWatcher},
     clock::ClusterClock,
+    disk::Disk,
     error::{ChangeError, ClusterError},
     forward::ForwardHandler,
     heartbeat::Heartbeats,
@@ -64,6 +65,7 @@ pub struct Node {
     pub(crate) host: Arc<Host>,
     pub(crate) router: Arc<Router>,
     pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) disk: Arc<Disk>,
     pub accelerators: Arc<Accelerators>,
     pub impairments: Arc<Impairments>,
     pub region_clocks: Arc<RegionClocks>,
@@ -144,6 +146,7 @@ impl Node {
             impairments: host.impairments.clone(),
             region_clocks: host.deps.region_clocks.clone(),
             progress: Progress::default(),
+            disk: Disk::new(host.clone(), heartbeats.clone(), registry)?,
             client,
             host,
             router,
@@ -167,6 +170,7 @@ impl Node {
         self.run("heartbeats", self.heartbeats.clone().run());
         let (host, heartbeats, metrics) = (self.host.clone(), self.heartbeats.clone(), self.router.metrics.clone());
         self.run("watchdog", Watchdog { host, heartbeats, metrics }.run());
+        self.run("disk", self.disk.clone().run());
         self.run("capacity grants", CapacityRequester { router: self.router.clone() }.run());
     }
 

@@ -44,8 +44,17 @@ impl LastRemoval {
     /// Records the catalog's revision before a replica is removed. The record is durable after the next flush, which
     /// must happen before the replica's log is deleted.
     pub fn record(&self, catalog: &Catalog) -> Result<(), DiskError> {
+        self.raise_to(catalog.revision())
+    }
+
+    /// Writes the record again, because its file is damaged.
+    pub fn rewrite(&self) -> Result<(), DiskError> {
+        self.raise_to(0)
+    }
+
+    fn raise_to(&self, at_least: u64) -> Result<(), DiskError> {
         let mut revision = self.revision.lock();
-        *revision = catalog.revision().max(*revision);
+        *revision = at_least.max(*revision);
         let mut batch = WriteBatch::default();
         batch.put(Family::State, removed_key(), stator_format::encode(&Revision(*revision), 12));
         self.rows.write(batch)

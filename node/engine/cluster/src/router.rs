@@ -14,6 +14,7 @@ use crate::{
     catalog::CatalogClient,
     forward::{Forwarded, Forwarder},
     host::Host,
+    impairments::Impairment,
     metrics::Metrics,
     partition_client::{Consistency, Deadline, PartitionClient, SubmitOptions},
     start_ts_clock::StartTsClock,
@@ -140,7 +141,7 @@ impl Router {
             let partition = self.locate(&mut target, attempts.deadline).await;
             let partition = partition.map_err(|refusal| attempts.final_refusal(&command, refusal))?;
             if attempts.latest == Attempt::First {
-                self.check_disk_space(&partition, &command)?;
+                self.check_disks(&partition, &command)?;
             }
             let node = self.choose(&partition, &attempts);
             let outcome = self.attempt(&partition, node, &command, &attempts).await;
@@ -211,14 +212,26 @@ impl Router {
     }
 
     /// Rejects commands that add data when disks are full. Writes of request tokens are exempt, because transactions
-    /// that only delete items need them too.
-    fn check_disk_space(&self, partition: &PartitionDescription, command: &Command) -> Result<(), Refusal> {
+    /// that only delete items need them too. Also throttles writes that no majority of the disks can keep up with.
+    fn check_disks(&self, partition: &PartitionDescription, command: &Command) -> Result<(), Refusal> {
+        let (impairments, members) = (&self.host.impairments, &partition.members);
+        if !command.is_write() {
+            return Ok(());
+        }
+        if impairments.needed_voter_with(Impairment::DiskSlow, members).is_some() && !command.ends_transaction() {
+            return Err(Refusal::Overloaded);
+        }
+        if let Command::Fill(_) = command
+            && let Some(node) = impairments.member_without_room(members)
+        {
+            return Err(Refusal::DiskFull(node));
+        }
         let is_token = || {
             let catalog = self.client.copy.catalog();
             catalog.system_table(SystemTable::RequestTokens).is_some_and(|tokens| tokens.id == partition.table)
         };
         if command.adds_data()
-            && let Some(node) = self.host.impairments.full_disk(self.host.node, &partition.members)
+            && let Some(node) = impairments.full_disk(self.host.node, members)
             && !is_token()
         {
             return Err(Refusal::DiskFull(node));

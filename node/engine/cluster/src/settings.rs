@@ -36,6 +36,13 @@ pub struct Settings {
     pub stream_quota_bytes: u64,
     /// How often the node measures its replicas' change logs, and checks the stream quota.
     pub measure_interval: Duration,
+    /// Time between the starts of two passes in which the scrubber verifies all files.
+    pub scrub_interval: Duration,
+    /// The period whose growth is extrapolated to predict when the disk will be full.
+    pub forecast_window: Duration,
+    /// How long a damaged replica is kept while its partition needs it for a majority. Writes then wait for its
+    /// snapshot.
+    pub rebuild_wait: Duration,
 }
 
 impl Default for Settings {
@@ -54,6 +61,9 @@ impl Default for Settings {
             loads_through_log: false,
             stream_quota_bytes: 16 << 30,
             measure_interval: Duration::from_secs(1),
+            scrub_interval: Duration::from_secs(7 * 24 * 3_600),
+            forecast_window: Duration::from_secs(6 * 3_600),
+            rebuild_wait: Duration::from_secs(10 * 60),
         }
     }
 }

@@ -129,6 +129,7 @@ pub(crate) fn heartbeat(wall_ms: u64, impairments: &[Impairment]) -> Answer {
         accelerator: None,
         impairments,
         full_streams: [].into(),
+        disk: Default::default(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Detects this node's impairments (full or stalled disk, wrong clock), and transfers its leaderships to healthier
+//! Detects this node's impairments (such as a full or stalled disk), and transfers its leaderships to healthier
 //! nodes.
 
 use crate::{
@@ -14,6 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a disk still counts as stalled after a slow sync. This keeps Raft leadership from moving back to the node
 /// between two slow syncs.
 const STALL_COOLDOWN: Duration = Duration::from_secs(10);
+/// A disk counts as slow once writes have had to wait for this long without a break.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent leadership transfers.
 const CONCURRENT_TRANSFERS_MAX: usize = 32;
 
@@ -32,13 +34,17 @@ impl Watchdog {
 
     async fn watch_syncs_and_clock(&self) {
         let deps = &self.host.deps;
-        let mut stalled_until = Duration::ZERO;
+        let (mut stalled_until, mut delayed_since) = (Duration::ZERO, None);
         loop {
             let now = deps.environment.clock.elapsed();
-            if deps.groups.is_stalled() {
+            delayed_since = (!deps.rows.write_delay().is_zero()).then(|| delayed_since.unwrap_or(now));
+            let is_slow = delayed_since.is_some_and(|since| now >= since + SLOW_AFTER);
+            if is_slow || deps.groups.is_stalled() {
                 stalled_until = now + STALL_COOLDOWN;
             }
             self.set(Impairment::DiskStalled, now < stalled_until);
+            self.set(Impairment::DiskSlow, is_slow);
+            self.set(Impairment::DiskDamaged, self.host.impairments.disk(self.host.node).has_damaged_file);
             self.set(Impairment::ClockWrong, self.host.clock.read().is_wrong());
             deps.environment.sleep(CHECK_INTERVAL).await;
         }
@@ -48,9 +54,13 @@ impl Watchdog {
         let deps = &self.host.deps;
         loop {
             let rows = deps.rows.clone();
-            let is_full = deps.environment.blocking(move || rows.is_nearly_full()).await == Some(true);
+            let measure = move || (rows.is_nearly_full(), !rows.space().has_room());
+            let (is_full, lacks_room) = deps.environment.blocking(measure).await.unwrap_or_default();
+            self.host.impairments.update_disk(self.host.node, |disk| disk.lacks_room = lacks_room);
             self.set(Impairment::DiskFull, is_full);
-            deps.groups.set_short_of_space(is_full);
+            // A damaged segment is deleted once its entries are purged, so keep none for lagging followers.
+            let is_log_damaged = self.host.log.files().is_some_and(|files| files.may_have_damage());
+            deps.groups.set_short_of_space(is_full || is_log_damaged);
             deps.environment.sleep(2 * CHECK_INTERVAL).await;
         }
     }
@@ -74,9 +84,11 @@ impl Watchdog {
                     "the disk is nearly full: free up space. Until then, all writes except deletes are rejected"
                 )
             }
+            Impairment::DiskDamaged => tracing::warn!("a file is damaged; rebuilding the replicas that need it"),
+            Impairment::DiskSlow => tracing::warn!("flushes or compactions cannot keep up; slowing down writes"),
             Impairment::DiskStalled => {
                 tracing::warn!(
-                    "a disk sync took more than a second; transferring leadership to other nodes where possible"
+                    "the disk has stalled for a second; transferring leadership to other nodes where possible"
                 )
             }
         }

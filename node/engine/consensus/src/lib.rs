@@ -8,6 +8,7 @@
 extern crate self as stator_consensus;
 
 mod adapter;
+mod backpressure;
 mod batch;
 mod bootstrap;
 mod catch_up;
@@ -53,6 +54,7 @@ pub use group::Group;
 pub use groups::Groups;
 pub use inherited::first_applied;
 pub use settings::Settings;
+pub use snapshot::DiscardedState;
 pub use state_machine::{Applied, Committed, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
 pub use status::{Activity, CACHE_LEASE_DURATION, CLOCK_RATIO, Failure, Leadership, Lease, Members, Status};
 pub use wire::append_receivers;

@@ -1,6 +1,7 @@
 //! Background tasks for all replicas of a node: purging logs, quiescing idle groups and searching for leaders.
 
 use crate::{adapter::View, leader_search, node::Node, quiescence, replica::Replica};
+use stator_environment::DiskError;
 use stator_mutants::Mutant;
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
@@ -86,7 +87,7 @@ async fn purge_durable(replica: Arc<Replica>, limit: u64, kept: u64) {
     let purged = instance.read(|raft| raft.purged()).map_or(0, |purged| purged.index);
     match replica.state.durable().map(|durable| durable.unwrap_or_default().index.saturating_sub(kept).min(limit)) {
         Ok(index) if index > purged => instance.purge(index).await,
-        Ok(_) => {}
+        Ok(_) | Err(DiskError::DamagedFile(_)) => {}
         Err(error) => instance.context.fail(error),
     }
 }

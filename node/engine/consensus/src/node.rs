@@ -18,7 +18,10 @@ use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize},
+    },
     time::Duration,
 };
 use tokio::sync::{oneshot, watch};
@@ -31,6 +34,8 @@ pub(crate) struct Node {
     pub(crate) log: Arc<dyn RaftLog>,
     pub(crate) unsynced: Arc<UnsyncedWrites>,
     pub(crate) is_short_of_space: AtomicBool,
+    /// The size of the entries that followers have been sent since the rows last took writes without a delay.
+    pub(crate) unapplied_bytes: AtomicUsize,
     pub(crate) metrics: Metrics,
     events: Events,
     pub(crate) searches: SearchQueue,
@@ -40,7 +45,7 @@ pub(crate) struct Node {
     /// The replicas that lead, so that the periodic work of leaders need not visit the others.
     pub(crate) leaders: Mutex<BTreeSet<(PartitionId, ReplicaId)>>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
-    /// The replicas whose last snapshot did not fit on the disk, and until when they refuse the next one.
+    /// The replicas that refuse snapshots, as after one that did not fit on the disk, and until when.
     pub(crate) snapshots_refused_until: Mutex<BTreeMap<ReplicaId, Duration>>,
 }
 
@@ -57,6 +62,7 @@ impl Node {
         Arc::new(Node {
             unsynced: UnsyncedWrites::new(&environment, &settings),
             is_short_of_space: AtomicBool::new(false),
+            unapplied_bytes: AtomicUsize::new(0),
             settings,
             id,
             environment: Arc::new(environment),

@@ -3,7 +3,7 @@
 use crate::{
     LogPosition,
     adapter::{Entry, Instance},
-    batch,
+    backpressure, batch,
     encoding::{VoteRecord, encode},
     leader_search,
     node::Node,
@@ -106,7 +106,8 @@ async fn answer_append(
     let AppendHeader { vote, committed, .. } = header;
     // Refused entries still count as a heartbeat, so that this replica knows where to send commands.
     let unsynced = &replica.node.unsynced;
-    let is_refused = !entries.is_empty() && (unsynced.is_stalled() || unsynced.is_full());
+    let is_refused = !entries.is_empty()
+        && (unsynced.is_stalled() || unsynced.is_full() || backpressure::refuses(replica, &entries));
     if is_refused {
         entries.clear();
     }

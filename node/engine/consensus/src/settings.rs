@@ -37,6 +37,8 @@ pub struct Settings {
     /// Maximum bytes of log entries that may wait for an fsync, across all groups. Beyond this, new entries are
     /// rejected.
     pub unsynced_bytes_max: usize,
+    /// Maximum bytes of entries that the followers on this node accept while its rows delay writes.
+    pub unapplied_bytes_max: usize,
     /// Number of applied entries that each group's log retains for slightly lagging followers.
     pub log_entries_kept: u64,
     /// A new member gets a snapshot instead of the whole log if the node's log exceeds this many bytes.
@@ -67,6 +69,7 @@ impl Default for Settings {
             snapshot_log_bytes_max: 4 << 30,
             stalled_after_ms: 1_000,
             unsynced_bytes_max: 64 << 20,
+            unapplied_bytes_max: 64 << 20,
             log_entries_kept: 10_000,
             replay_bytes_max: 16 << 20,
             purge_interval_ms: 10_000,

@@ -8,11 +8,13 @@
 //! Entries written during the transfer are sent between the chunks, and the leader retains those that the receiver
 //! still lacks. A snapshot is therefore not outdated on arrival, however long the transfer took.
 
+mod discard;
 mod installing;
 mod outgoing;
 mod receive;
 mod send;
 
+pub use discard::DiscardedState;
 pub(crate) use installing::answer_installing;
 pub(crate) use outgoing::OutgoingSnapshots;
 pub(crate) use receive::{IncomingSnapshot, SnapshotHandler};

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_environment::DiskError;
-use std::sync::Arc;
+use stator_environment::{DiskError, Reservation};
+use std::{sync::Arc, time::Duration};
 
 /// The position of an entry in a group's Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
@@ -42,6 +42,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// An error stops the replica and the node, because a state that cannot be written must not be served.
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError>;
 
+    /// Returns how long a follower must wait before it applies more entries: see
+    /// [`Rows::write_delay`](stator_environment::Rows::write_delay).
+    fn write_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Returns the applied position that would survive a crash right now.
     fn durable(&self) -> Result<Option<LogPosition>, DiskError>;
 
@@ -55,6 +61,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// entries.
     fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, DiskError>;
 
+    /// Reserves disk space for replacing the state with a snapshot of about `bytes`, or returns `None` if it needs no
+    /// reservation. [`DiskError::Full`] refuses the snapshot while the old state is still there. Blocks on the disk.
+    fn reserve(&self, _bytes: u64) -> Result<Option<Reservation>, DiskError> {
+        Ok(None)
+    }
+
     /// Starts replacing the state with a snapshot received from another replica.
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError>;
 }
@@ -62,6 +74,11 @@ pub trait StateMachine: Send + Sync + 'static {
 /// A point-in-time view of the state machine, which is read in chunks and never loaded into memory as a whole.
 pub trait SnapshotSource: Send + Sync + 'static {
     fn applied(&self) -> Applied;
+
+    /// Estimates the disk space that the state takes. Blocks on the disk.
+    fn bytes(&self) -> u64 {
+        0
+    }
 
     /// Reads the chunk of about `bytes_max` bytes at `cursor`, or the first chunk if `cursor` is `None`. Also returns
     /// the next cursor, which is `None` after the last chunk.
@@ -75,8 +92,12 @@ pub trait SnapshotSource: Send + Sync + 'static {
 
 /// Receives the chunks of a snapshot. First, a durable marker flags the installation as incomplete. The replica serves
 /// no reads, even after a restart, until [`finish`](SnapshotSink::finish) has flushed everything and removed the
-/// marker. [`DiskError::Full`] fails only the transfer, so it must leave the state ready for another installation.
+/// marker. [`DiskError::Full`] and [`DiskError::DamagedFile`] fail only the transfer, so they must leave the state
+/// ready for another installation.
 pub trait SnapshotSink: Send + 'static {
+    /// Receives the result of [`StateMachine::reserve`], before the first chunk.
+    fn use_reservation(&mut self, _reservation: Reservation) {}
+
     fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError>;
 
     /// Called after the last chunk. An error fails only this transfer, whereas one of `finish` stops the node.

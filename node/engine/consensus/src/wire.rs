@@ -116,6 +116,8 @@ pub(crate) enum ChunkKind {
 pub(crate) struct SnapshotHead {
     pub(crate) position: LogPosition,
     pub(crate) membership: Bytes,
+    /// The estimated size of the state on disk.
+    pub(crate) bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

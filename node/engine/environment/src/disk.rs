@@ -2,9 +2,13 @@
 //!
 //! As in RocksDB, calls block until the page cache or the disk responds. Cached data takes microseconds.
 
+use crate::{Files, Reservation, RowFiles, Space};
 use bytes::Bytes;
 use stator_item::ReplicaId;
-use std::{ops::ControlFlow, sync::Arc};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
+
+/// The [`Rows::write_delay`] while no write should be made until a flush or a compaction has finished.
+pub const WRITES_STOPPED: Duration = Duration::MAX;
 
 /// A storage error.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -12,6 +16,9 @@ pub enum DiskError {
     /// Stored data is corrupt. The node must stop, and its replicas must be replaced.
     #[error("the data is damaged: {0}")]
     Damaged(String),
+    /// A read needed a file of rows that fails its checksum. Only that read fails, and the node repairs the file.
+    #[error("a file of rows is damaged: {0}")]
+    DamagedFile(String),
     /// The operating system failed a read, write or sync. After a failed sync, the node must stop.
     #[error("failed to {action}: {reason}")]
     Failed { action: &'static str, reason: String },
@@ -39,6 +46,14 @@ pub enum Family {
 pub struct KeyRange {
     pub start: Bytes,
     pub end: Option<Bytes>,
+}
+
+impl KeyRange {
+    /// Returns the keys that are in both ranges, or `None` if there are none.
+    pub fn intersection(&self, other: &KeyRange) -> Option<KeyRange> {
+        let (start, end) = ((&self.start).max(&other.start), self.end.iter().chain(&other.end).min());
+        end.is_none_or(|end| start < end).then(|| KeyRange { start: start.clone(), end: end.cloned() })
+    }
 }
 
 /// The order in which a scan visits keys.
@@ -123,7 +138,12 @@ pub trait Rows: Send + Sync + 'static {
         self.view_within(MaxReadTier::Disk)
     }
 
+    /// Never waits for flushes or compactions, even if they are behind: see [`write_delay`](Rows::write_delay).
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError>;
+
+    /// Returns how long a steady source of writes must wait before its next one, so that flushes and compactions keep
+    /// up. After [`WRITES_STOPPED`] it must ask again. Cheap enough to call for each write.
+    fn write_delay(&self) -> Duration;
 
     /// Makes all previous writes durable. Blocks for milliseconds to seconds, so do not call it on an async runtime
     /// thread.
@@ -143,7 +163,13 @@ pub trait Rows: Send + Sync + 'static {
 
     /// Returns whether free disk space has fallen below the reserve needed for flushes, compactions and deletes. May
     /// block, so do not call it on an async runtime thread.
-    fn is_nearly_full(&self) -> bool;
+    fn is_nearly_full(&self) -> bool {
+        self.space().measure().is_some_and(|space| space.free_bytes < space.reserve_bytes)
+    }
+
+    fn space(&self) -> &Arc<Space>;
+
+    fn files(&self) -> &dyn RowFiles;
 }
 
 /// Rows in ascending key order, written to files that are invisible until they are ingested. Dropping the set deletes
@@ -151,10 +177,13 @@ pub trait Rows: Send + Sync + 'static {
 ///
 /// The files are not rate limited: the caller pays for them with [`throttle`](crate::Environment::throttle).
 pub trait SortedFiles: Send {
+    /// Charges the files to `reservation`. Otherwise their space is [reserved as written](Space::reserve_as_written).
+    fn use_reservation(&mut self, reservation: Arc<Reservation>);
+
     /// Appends a row.
     ///
     /// # Errors
-    /// [`DiskError::Full`] if the disk is too full. This happens early enough to leave the store usable.
+    /// [`DiskError::Full`] if the files do not fit above the reserve. The store stays usable.
     /// [`DiskError::Failed`] if `key` is not greater than the previous key.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), DiskError>;
 
@@ -234,4 +263,10 @@ pub trait RaftLog: Send + Sync + 'static {
 
     /// Returns the size of the log on disk in bytes, for all replicas together.
     fn size(&self) -> u64;
+
+    /// Returns the log's segments, unless it is in memory. The log deletes a damaged segment by itself, as soon as its
+    /// unreadable entries have been purged.
+    fn files(&self) -> Option<&dyn Files> {
+        None
+    }
 }

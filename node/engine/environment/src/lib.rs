@@ -11,6 +11,7 @@ mod backoff_tests;
 pub mod budget;
 pub mod clock;
 pub mod disk;
+pub mod files;
 pub mod in_flight;
 pub mod metrics;
 pub mod network;
@@ -18,6 +19,7 @@ pub mod objects;
 pub mod os;
 pub mod random;
 pub mod regions;
+pub mod space;
 pub mod tasks;
 
 pub use age::AgeClock;
@@ -26,14 +28,16 @@ pub use budget::{BackgroundBudget, Priority};
 pub use clock::{Clock, SystemClock};
 pub use disk::{
     Direction, DiskError, DoneCallback, Family, KeyRange, MaxReadTier, RaftLog, ReplicaLogState, Rows, RowsView,
-    SortedFiles, WriteBatch,
+    SortedFiles, WRITES_STOPPED, WriteBatch,
 };
+pub use files::{DamagedFile, Files, RowFiles, StoredFile};
 pub use in_flight::InFlight;
 pub use metrics::Register;
 pub use network::{Handler, Network, NetworkError, Service};
 pub use objects::{Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
 pub use random::{Random, SystemRandom};
 pub use regions::{NoRegions, REGION_BODY_BYTES_MAX, RegionAddress, RegionError, RegionHandler, Regions};
+pub use space::{FreeSpace, Reservation, Space};
 pub use stator_backoff::Backoff;
 pub use tasks::{ScopedTask, Task, Tasks, TokioTasks};
 

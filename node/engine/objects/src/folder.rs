@@ -4,8 +4,11 @@
 //! Symbolic links inside the folder are never followed or listed. Keys that are not valid file paths (`a//b`, `a/`,
 //! `..`) cannot be written, and the keys `a` and `a/b` cannot both exist.
 
+mod data_disk;
 mod files;
 mod listing;
+
+pub use data_disk::DataDisk;
 
 use crate::{PrefixFilter, check_bucket_name};
 use bytes::Bytes;
@@ -28,12 +31,33 @@ const CONCURRENT_CALLS_MAX: usize = 16;
 /// unmounted.
 pub struct FolderObjects {
     folder: Arc<Folder>,
+    data_disk: DataDisk,
     calls: Arc<Semaphore>,
 }
 
 impl FolderObjects {
     pub fn new(path: PathBuf) -> FolderObjects {
-        FolderObjects { folder: Arc::new(Folder::new(path)), calls: Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX)) }
+        let calls = Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX));
+        FolderObjects { folder: Arc::new(Folder::new(path)), data_disk: DataDisk::default(), calls }
+    }
+
+    /// Makes writes reserve their space if the folder is on `data_disk`.
+    #[must_use]
+    pub fn beside(self, data_disk: DataDisk) -> FolderObjects {
+        FolderObjects { data_disk, ..self }
+    }
+
+    /// Returns the work of writing an object, which returns its ETag.
+    fn write(
+        &self,
+        bytes: Bytes,
+        if_exists: IfExists,
+    ) -> impl FnOnce(&Folder, &str) -> Result<String, ObjectError> + Send + use<> {
+        let data_disk = self.data_disk.clone();
+        move |folder, key| {
+            let _reservation = data_disk.reserve(&folder.path, bytes.len())?;
+            folder.write(key, &bytes, if_exists)
+        }
     }
 
     /// Runs `work` on a blocking thread, subject to the concurrency limit and the timeout.
@@ -64,11 +88,12 @@ impl FolderObjects {
 
 impl Objects for FolderObjects {
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, String> {
-        self.call(key, move |folder, key| folder.write(key, &bytes, IfExists::Replace))
+        self.call(key, self.write(bytes, IfExists::Replace))
     }
 
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, ()> {
-        self.call(key, move |folder, key| folder.write(key, &bytes, IfExists::Fail).map(drop))
+        let write = self.write(bytes, IfExists::Fail);
+        self.call(key, move |folder, key| write(folder, key).map(drop))
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
@@ -95,6 +120,7 @@ impl Objects for FolderObjects {
 pub struct FolderBuckets {
     path: PathBuf,
     archive: Option<PathBuf>,
+    data_disk: DataDisk,
     calls: Arc<Semaphore>,
 }
 
@@ -102,7 +128,14 @@ impl FolderBuckets {
     /// Serves the subfolders of `path` as buckets. The backup archive's folder, `archive`, is hidden from every bucket,
     /// wherever it is located.
     pub fn new(path: PathBuf, archive: Option<PathBuf>) -> FolderBuckets {
-        FolderBuckets { path, archive, calls: Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX)) }
+        let calls = Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX));
+        FolderBuckets { path, archive, data_disk: DataDisk::default(), calls }
+    }
+
+    /// Makes writes reserve their space if their bucket is on `data_disk`.
+    #[must_use]
+    pub fn beside(self, data_disk: DataDisk) -> FolderBuckets {
+        FolderBuckets { data_disk, ..self }
     }
 
     /// Returns the backup archive's path relative to `bucket`. Returns an empty string if the bucket is inside the
@@ -136,7 +169,8 @@ impl Buckets for FolderBuckets {
         }
         let path = self.path.join(&bucket.name);
         let hidden = self.hidden_prefix(&path);
-        let objects = Arc::new(FolderObjects { folder: Arc::new(Folder::new(path)), calls: self.calls.clone() });
+        let (folder, data_disk) = (Arc::new(Folder::new(path)), self.data_disk.clone());
+        let objects = Arc::new(FolderObjects { folder, data_disk, calls: self.calls.clone() });
         Ok(match hidden {
             Some(folder) => Arc::new(PrefixFilter::new(objects, &folder)),
             None => objects,

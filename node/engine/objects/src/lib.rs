@@ -15,7 +15,7 @@ mod tests;
 
 pub use bucket_name::check_bucket_name;
 #[cfg(feature = "system")]
-pub use folder::{FolderBuckets, FolderObjects, real_path};
+pub use folder::{DataDisk, FolderBuckets, FolderObjects, real_path};
 pub use memory::{MemoryBuckets, MemoryObjects};
 pub use prefix_filter::PrefixFilter;
 #[cfg(feature = "system")]

@@ -38,12 +38,8 @@ pub struct BulkLoad {
 
 impl BulkLoad {
     pub(crate) fn new(shared: Arc<Shared>, lock: IngestionLock, family: Family) -> Result<BulkLoad, Refusal> {
-        // Unlike the snapshot of a repair, a build adds data, so it must leave the disk's reserve alone.
-        let files = match shared.rows.is_nearly_full() {
-            true => Err(DiskError::Full { action: "build a partition" }),
-            false => shared.rows.create_files(family),
-        };
-        Ok(BulkLoad { files: files.map_err(|error| failed(&shared, &error))?, shared, lock })
+        let files = shared.rows.create_files(family).map_err(|error| failed(&shared, &error))?;
+        Ok(BulkLoad { files, shared, lock })
     }
 
     /// Appends a row, which must belong to the partition and sort after the previous row.

@@ -41,7 +41,7 @@ pub fn check_stored(rows: &Arc<dyn Rows>, partition: PartitionId) -> Result<Part
     };
     let items = state.items_bounds();
     let items = items.iter().map(|bounds| (Family::Items, range(bounds)));
-    let source = Source { view, applied, ranges: items.chain(state_ranges(partition)).collect() };
+    let source = Source { rows: None, view, applied, ranges: items.chain(state_ranges(partition)).collect() };
     let mut checked = check::check(&state, &viewed).map_err(damaged)?;
     if source.applied.position.is_none() {
         checked.add_finding(|| "the partition has stored state but no applied log position".to_owned());

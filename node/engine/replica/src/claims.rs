@@ -127,6 +127,12 @@ fn decode_marker(mut marker: Bytes) -> Option<Claim> {
     Some(Claim::Active(ItemRange { table, tokens: TokenRange { first, last } }))
 }
 
+/// Returns all key ranges in which a replica with this claim may have rows.
+pub(crate) fn stored_ranges(partition: PartitionId, claim: Claim) -> impl Iterator<Item = (Family, KeyRange)> {
+    let items = claim.range().into_iter().flat_map(ItemRange::key_ranges);
+    items.chain(state_ranges(partition)).chain([(Family::State, rows::own_range(partition))])
+}
+
 /// The claims of all replicas on a node.
 #[derive(Default)]
 pub struct Claims {
@@ -166,6 +172,16 @@ impl Claims {
         self.partitions(|claim| claim.range().is_some_and(overlaps))
     }
 
+    /// Returns every key range of `family` in which a replica may have rows. The ranges do not overlap.
+    pub fn key_ranges(&self, family: Family) -> Vec<(PartitionId, KeyRange)> {
+        let replicas = self.replicas.lock().clone();
+        let ranges = replicas.into_iter().flat_map(|(partition, stored)| {
+            let ranges = stored_ranges(partition, stored.claim).filter(move |(of, _)| *of == family);
+            ranges.map(move |(_, range)| (partition, range))
+        });
+        ranges.collect()
+    }
+
     /// Waits until a claim becomes final or is released. Only one task may wait.
     pub async fn changed(&self) {
         self.changed.notified().await;
@@ -186,14 +202,12 @@ impl Claims {
     pub fn remove(&self, rows: &dyn Rows, partitions: &[PartitionId]) -> Result<Vec<(Family, KeyRange)>, DiskError> {
         let mut ranges = Vec::new();
         for &partition in partitions {
-            ranges.extend(self.of(partition).range().into_iter().flat_map(ItemRange::key_ranges));
+            ranges.extend(stored_ranges(partition, self.of(partition)));
             if stator_mutants::is(Mutant::ClearByRange) {
                 let stored = resize::stored_progress(partition, &ViewedRows(rows.view()?)).map_err(damaged)?;
                 let range = stored.map(|(progress, _)| ItemRange { table: progress.table, tokens: progress.tokens });
                 ranges.extend(range.into_iter().flat_map(ItemRange::key_ranges));
             }
-            ranges.extend(state_ranges(partition));
-            ranges.push((Family::State, rows::own_range(partition)));
         }
         remove_data(rows, ranges.clone())?;
         self.replicas.lock().retain(|partition, _| !partitions.contains(partition));

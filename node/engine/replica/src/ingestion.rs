@@ -3,7 +3,7 @@
 use crate::ReplicaDeps;
 use bytes::Bytes;
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, Priority, Rows, SortedFiles, WriteBatch, disk::Write,
+    Direction, DiskError, Family, KeyRange, Priority, Reservation, Rows, SortedFiles, WriteBatch, disk::Write,
 };
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -29,6 +29,8 @@ pub(crate) struct RowWriter {
     batch: WriteBatch,
     files: Option<Box<dyn SortedFiles>>,
     pending_bytes: usize,
+    /// The space for the files, if it was reserved in advance.
+    pub reservation: Option<Arc<Reservation>>,
 }
 
 impl RowWriter {
@@ -36,7 +38,16 @@ impl RowWriter {
         // The `State` family is small and is rewritten all the time, so files would gain nothing.
         ranges.retain(|(family, _)| *family != Family::State);
         let batch = WriteBatch::default();
-        RowWriter { rows, ranges, ingest_bytes_min, range: None, batch, files: None, pending_bytes: 0 }
+        RowWriter {
+            rows,
+            ranges,
+            ingest_bytes_min,
+            range: None,
+            batch,
+            files: None,
+            pending_bytes: 0,
+            reservation: None,
+        }
     }
 
     pub fn put(&mut self, family: Family, key: Bytes, value: Bytes) -> Result<(), DiskError> {
@@ -61,6 +72,7 @@ impl RowWriter {
             return self.finish();
         }
         let files = self.files.insert(self.rows.create_files(family)?);
+        self.reservation.iter().for_each(|reservation| files.use_reservation(reservation.clone()));
         puts(std::mem::take(&mut self.batch)).try_for_each(|(_, key, value)| files.put(&key, &value))
     }
 
@@ -111,11 +123,14 @@ pub(crate) fn clear_ranges(rows: &dyn Rows, ranges: &[(Family, KeyRange)]) -> Re
 
 fn is_empty(rows: &dyn Rows, family: Family, range: &KeyRange) -> Result<bool, DiskError> {
     let mut is_empty = true;
-    rows.view()?.scan(family, range, Direction::Forward, &mut |_, _| {
+    let scanned = rows.view()?.scan(family, range, Direction::Forward, &mut |_, _| {
         is_empty = false;
         ControlFlow::Break(())
-    })?;
-    Ok(is_empty)
+    });
+    match scanned {
+        Err(DiskError::DamagedFile(_)) => Ok(false),
+        scanned => scanned.map(|()| is_empty),
+    }
 }
 
 /// Compacts a range that has no rows but still occupies much space. Returns the bytes that were freed.

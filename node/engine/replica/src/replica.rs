@@ -31,7 +31,7 @@ use stator_commands::{
     Ask, Command, CommandId, EntryNumber, Refusal, Reply, resize::Resize, transactions::ItemLocation,
 };
 use stator_consensus::{CLOCK_RATIO, ConsensusError, Digest, Group, Groups, Leadership, StateMachine};
-use stator_environment::{DiskError, Environment, Family, MaxReadTier, Rows};
+use stator_environment::{DiskError, Environment, Family, MaxReadTier, Rows, WRITES_STOPPED};
 use stator_item::{ReplicaId, TableId, Timestamp};
 use stator_partition::{Attempt, PartitionState};
 use stator_rows::expiry::{self, Window};
@@ -48,6 +48,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for waking a quiescent Raft group when a cache subscribes to the partition's invalidations.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval at which a command checks whether the rows take writes again.
+const STOPPED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Slots in the command queue that are reserved for commands that decide or finish transactions.
 const TRANSACTION_END_SLOTS: usize = 256;
 
@@ -245,6 +247,10 @@ impl Replica {
         if !leadership.leads {
             return Err(Refusal::NotLeader { leader: leadership.leader.map(|(_, node)| node) });
         }
+        // A transaction must be able to end, because reads wait for its intents.
+        if !self.shared.rows.write_delay().is_zero() && !request.command.ends_transaction() {
+            Box::pin(wait_for_rows(&self.shared, request.deadline)).await?;
+        }
         if let Command::Resize(step) = &*request.command
             && let Resize::Retire(plan) = **step
         {
@@ -398,6 +404,26 @@ impl Replica {
         self.group.close().await;
         // The caller may delete the rows next.
         self.ingestion.wait(&self.shared.environment).await;
+    }
+}
+
+/// Waits until the node's rows take more writes. Refuses the command if that needs more than half of its time, so that
+/// its client is throttled instead of running into a timeout with an unknown outcome.
+async fn wait_for_rows(shared: &Shared, deadline: Duration) -> Result<(), Refusal> {
+    let environment = &shared.environment;
+    let mut left = deadline.saturating_sub(environment.clock.elapsed()) / 2;
+    loop {
+        let delay = shared.rows.write_delay();
+        let wait = if delay == WRITES_STOPPED { STOPPED_POLL_INTERVAL } else { delay };
+        let Some(rest) = left.checked_sub(wait) else {
+            shared.metrics.overloaded();
+            return Err(Refusal::Overloaded);
+        };
+        environment.sleep(wait).await;
+        if delay != WRITES_STOPPED {
+            return Ok(());
+        }
+        left = rest;
     }
 }
 

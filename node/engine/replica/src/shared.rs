@@ -288,8 +288,13 @@ impl Shared {
         self.health.installing.store(true, Ordering::Release);
     }
 
-    /// Handles a disk read error: the replica stops serving requests, and the node shuts down.
-    pub fn fail(&self, error: &dyn std::error::Error) {
+    /// Handles a disk read error: the replica stops serving requests, and the node shuts down. A damaged file fails
+    /// only this read. The rows have recorded it, and the node repairs it.
+    pub fn fail(&self, error: &(dyn std::error::Error + 'static)) {
+        let cause = if let Some(ReadError::Rows(source)) = error.downcast_ref() { &**source } else { error };
+        if let Some(DiskError::DamagedFile(_)) = cause.downcast_ref() {
+            return tracing::warn!(partition = %self.partition, %error, "a read needs a damaged file");
+        }
         if !self.health.broken.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 partition = %self.partition,

@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use stator_consensus::{Applied, SnapshotSink, SnapshotSource};
-use stator_environment::{DiskError, Family, KeyRange, Rows, RowsView, WriteBatch, disk::Write};
+use stator_environment::{DiskError, Family, KeyRange, Reservation, Rows, RowsView, WriteBatch, disk::Write};
 use stator_partition::{keys, resize};
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -22,6 +22,8 @@ const CHUNK_VERSION: u8 = 1;
 /// A point-in-time view of a partition that is sent as a snapshot. Its cursor is the index of the key range (1 byte),
 /// followed by the last key sent.
 pub(crate) struct Source {
+    /// The store that estimates the size. `None` if the view is not sent.
+    pub rows: Option<Arc<dyn Rows>>,
     pub view: Arc<dyn RowsView>,
     pub applied: Applied,
     pub ranges: Vec<(Family, KeyRange)>,
@@ -30,6 +32,10 @@ pub(crate) struct Source {
 impl SnapshotSource for Source {
     fn applied(&self) -> Applied {
         self.applied.clone()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.rows.as_ref().map_or(0, |rows| size(&**rows, &self.ranges))
     }
 
     fn chunk(&self, cursor: Option<Bytes>, bytes_max: usize) -> Result<(Bytes, Option<Bytes>), DiskError> {
@@ -65,6 +71,11 @@ impl SnapshotSource for Source {
     fn empty_chunk(&self) -> Bytes {
         Bytes::from_static(&[CHUNK_VERSION])
     }
+}
+
+/// Returns the approximate size of these ranges on disk.
+pub(crate) fn size(rows: &dyn Rows, ranges: &[(Family, KeyRange)]) -> u64 {
+    ranges.iter().map(|(family, range)| rows.size(*family, range)).sum()
 }
 
 /// Returns the smallest key greater than `key`.
@@ -136,14 +147,22 @@ impl Sink {
 /// return, as they must be before a file is ingested.
 fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
     let mut marker = WriteBatch::default();
-    marker.put(Family::State, keys::installing_key(shared.partition), encode_marker(shared.claimed_items()));
-    rows::put_owner(&mut marker, shared.partition, shared.replica);
-    marker.delete(Family::State, keys::applied_key(shared.partition));
+    mark_as_installing(&mut marker, shared);
     disk.write(marker)?;
     ingestion::clear_ranges(disk, &shared.every_range())
 }
 
+pub(crate) fn mark_as_installing(batch: &mut WriteBatch, shared: &Shared) {
+    batch.put(Family::State, keys::installing_key(shared.partition), encode_marker(shared.claimed_items()));
+    rows::put_owner(batch, shared.partition, shared.replica);
+    batch.delete(Family::State, keys::applied_key(shared.partition));
+}
+
 impl SnapshotSink for Sink {
+    fn use_reservation(&mut self, reservation: Reservation) {
+        self.writer.reservation = Some(Arc::new(reservation));
+    }
+
     fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError> {
         let batch = decode_chunk(chunk)?;
         let is_item = |write: &Write| matches!(write, Write::Put { family: Family::Items, .. });

@@ -5,16 +5,19 @@ use crate::{
     claims::Claim,
     rows,
     shared::{AppliedNotice, Shared},
-    snapshot::{Sink, Source},
+    snapshot::{self, Sink, Source},
 };
 use bytes::Bytes;
 use stator_consensus::{Applied, Committed, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
-use stator_environment::{DiskError, Family, WriteBatch, disk::Write};
+use stator_environment::{DiskError, Family, Reservation, WriteBatch, disk::Write};
 use stator_mutants::Mutant;
 use stator_partition::{Outcome, PartitionState, apply::apply, codec, keys};
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 /// Format version, stored as the first byte of the row that holds the applied position.
@@ -162,6 +165,10 @@ impl StateMachine for PartitionStateMachine {
         self.apply_all(&entries).inspect_err(|_| self.shared.set_broken())
     }
 
+    fn write_delay(&self) -> Duration {
+        self.shared.rows.write_delay()
+    }
+
     fn durable(&self) -> Result<Option<LogPosition>, DiskError> {
         if self.shared.is_installing() {
             return Ok(None);
@@ -186,7 +193,17 @@ impl StateMachine for PartitionStateMachine {
         let state = self.shared.state.read();
         let view = self.shared.rows.view()?;
         let applied = self.shared.applied();
-        Ok(Arc::new(Source { view, applied, ranges: self.shared.snapshot_ranges(&state) }))
+        Ok(Arc::new(Source {
+            rows: Some(self.shared.rows.clone()),
+            view,
+            applied,
+            ranges: self.shared.snapshot_ranges(&state),
+        }))
+    }
+
+    fn reserve(&self, bytes: u64) -> Result<Option<Reservation>, DiskError> {
+        let rows = &*self.shared.rows;
+        rows.space().reserve(bytes, snapshot::size(rows, &self.shared.every_range())).map(Some)
     }
 
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError> {

@@ -20,3 +20,8 @@ pub(crate) fn file_error(action: &'static str, path: &Path, error: &io::Error) -
         other => other,
     }
 }
+
+/// Returns the error of a view that may lack rows, because it is older than their rewritten copies.
+pub(crate) fn outdated_view() -> DiskError {
+    DiskError::DamagedFile("the file was removed during the read; try again".to_owned())
+}

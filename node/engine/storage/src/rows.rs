@@ -2,34 +2,39 @@
 //! index is stored as an ordinary row.
 //!
 //! Flushes are atomic across all column families, so a crash preserves a prefix of the write batches. Block checksums
-//! are verified on every read from disk, and a mismatch is reported as `Damaged`.
+//! are verified on every read from disk, and a mismatch is reported as `DamagedFile`.
 
+mod damage;
 mod error;
 mod ffi;
 mod files;
 mod layout;
 mod metrics;
 mod options;
+mod pressure;
 mod rewrite;
 
 #[cfg(test)]
 mod tests;
 
-use crate::settings::Settings;
+use crate::settings::{Settings, free_and_reserve_bytes};
 use bytes::Bytes;
+use damage::Damage;
 use error::rocksdb_error;
 use files::RocksFiles;
 use layout::Layout;
 use metrics::RowsCollector;
 use options::Budget;
 use parking_lot::Mutex;
+use pressure::Pressure;
 use prometheus_client::registry::Registry;
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, Env, FlushOptions, Options, Range, ReadOptions,
     ReadTier, Snapshot, WriteOptions,
 };
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
+    Direction, DiskError, Family, FreeSpace, KeyRange, MaxReadTier, RowFiles, Rows, RowsView, SortedFiles, Space,
+    WriteBatch,
     disk::{Visit, Write},
 };
 use std::{
@@ -81,6 +86,9 @@ struct Database {
     flushes_served: Mutex<u64>,
     /// The number of periodic flushes so far, including the skipped ones.
     periodic_flushes: AtomicU64,
+    space: Arc<Space>,
+    pressure: Pressure,
+    damage: Damage,
 }
 
 /// RocksDB's memory usage.
@@ -106,6 +114,11 @@ impl RocksRows {
         durable.set_read_tier(ReadTier::Persisted);
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
+        let (path, reserve_bytes) = (directory.to_owned(), settings.reserve_bytes);
+        let space = Space::new(move || {
+            let (free_bytes, reserve_bytes) = free_and_reserve_bytes(&path, reserve_bytes)?;
+            Some(FreeSpace { free_bytes, reserve_bytes })
+        });
         let database = Database {
             db,
             budget,
@@ -122,6 +135,9 @@ impl RocksRows {
             flushes_requested: AtomicU64::new(0),
             flushes_served: Mutex::new(0),
             periodic_flushes: AtomicU64::new(0),
+            space,
+            pressure: Pressure::default(),
+            damage: Damage::default(),
         };
         database.adapt_layout();
         Ok(RocksRows { database: Arc::new(database) })
@@ -163,18 +179,19 @@ impl Database {
             Some(options) => self.db.get_pinned_cf_opt(handle, key, options),
             None => self.db.get_pinned_cf(handle, key),
         };
-        let found = found.map_err(|error| rocksdb_error("read a row", &error))?;
+        let found = found.map_err(|error| self.failed_read("read a row", &error, Some((family, key, key))))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     /// Flushes all column families. Callers that wait at the same time share one flush, because each flush closes a
-    /// write buffer, and RocksDB stalls all writers while three closed buffers are waiting.
+    /// write buffer, and writes stop while three or four closed buffers are waiting.
     fn flush(&self) -> Result<(), DiskError> {
         let request = self.flushes_requested.fetch_add(1, Ordering::SeqCst) + 1;
         let mut served = self.flushes_served.lock();
         if *served >= request {
             return Ok(());
         }
+        FAMILIES.into_iter().try_for_each(|family| self.wait_for_level_0(family, pressure::LEVEL_0_FILES.start - 1))?;
         let requested = self.flushes_requested.load(Ordering::SeqCst);
         let families = FAMILIES.into_iter().map(|family| self.family(family)).collect::<Result<Vec<_>, _>>()?;
         let flushed = self.db.flush_cfs_opt(&families, &FlushOptions::default());
@@ -183,9 +200,11 @@ impl Database {
         Ok(())
     }
 
-    /// Returns the free disk space and the reserve, or `None` if the file system does not report its size.
-    fn free_and_reserve_bytes(&self) -> Option<(u64, u64)> {
-        crate::settings::free_and_reserve_bytes(self.db.path(), self.settings.reserve_bytes)
+    fn write(&self, batch: rocksdb::WriteBatch) -> Result<(), DiskError> {
+        let bytes = batch.size_in_bytes() as u64;
+        self.db.write_opt(batch, &self.unlogged).map_err(|error| rocksdb_error("write rows", &error))?;
+        self.record_write(bytes);
+        Ok(())
     }
 
     fn level_0_files(&self, family: Family) -> Result<u64, DiskError> {
@@ -230,7 +249,12 @@ impl Rows for RocksRows {
                 Write::DeleteRange { .. } => {}
             }
         }
-        database.db.write_opt(changes, &database.unlogged).map_err(|error| rocksdb_error("write rows", &error))
+        let _writing = database.damage.writes.read();
+        database.write(changes)
+    }
+
+    fn write_delay(&self) -> Duration {
+        self.database.write_delay()
     }
 
     fn flush(&self) -> Result<(), DiskError> {
@@ -254,8 +278,12 @@ impl Rows for RocksRows {
         Ok(())
     }
 
-    fn is_nearly_full(&self) -> bool {
-        self.database.free_and_reserve_bytes().is_some_and(|(free, reserve)| free < reserve)
+    fn space(&self) -> &Arc<Space> {
+        &self.database.space
+    }
+
+    fn files(&self) -> &dyn RowFiles {
+        &*self.database
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {
@@ -271,6 +299,8 @@ impl Rows for RocksRows {
 /// A point-in-time view of the rows, backed by a RocksDB snapshot.
 struct RocksView {
     tier: MaxReadTier,
+    /// The number of damaged files that had been removed when the view was taken.
+    removals: u64,
     /// Read options that refer to `snapshot`. Declared first so that they are dropped before the snapshot is released.
     options: ReadOptions,
     /// Must be released before `database` is dropped. Fields are dropped in declaration order.
@@ -288,7 +318,7 @@ fn read_options(tier: MaxReadTier) -> ReadOptions {
 
 impl RocksView {
     fn new(database: Arc<Database>, tier: MaxReadTier) -> RocksView {
-        let borrowed: *const DB = &database.db;
+        let (removals, borrowed): (u64, *const DB) = (database.damage.removals(), &database.db);
         // SAFETY: the snapshot borrows the `DB` only for the lifetime of the view. The view holds the `Arc`, whose
         // contents are not moved, mutably borrowed or dropped before the view's last field is dropped. The borrow
         // cannot escape, because `snapshot` is private and no reference to it is handed out.
@@ -296,13 +326,14 @@ impl RocksView {
         let snapshot: Snapshot<'static> = unsafe { &*borrowed }.snapshot();
         let mut options = read_options(tier);
         options.set_snapshot(&snapshot);
-        RocksView { tier, options, snapshot, database }
+        RocksView { tier, removals, options, snapshot, database }
     }
 }
 
 impl RowsView for RocksView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        self.database.get(family, key, Some(&self.options))
+        let found = self.database.get(family, key, Some(&self.options))?;
+        self.database.damage.check_view(self.removals).map(|()| found)
     }
 
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError> {
@@ -334,6 +365,8 @@ impl RocksView {
             options.set_iterate_upper_bound(&end[..]);
         }
         let mut rows = self.database.db.raw_iterator_cf_opt(self.database.family(family)?, options);
+        // An iterator keeps its files, so later removals do not affect it.
+        self.database.damage.check_view(self.removals)?;
         match direction {
             Direction::Forward => rows.seek_to_first(),
             Direction::Backward => rows.seek_to_last(),
@@ -347,7 +380,8 @@ impl RocksView {
                 Direction::Backward => rows.prev(),
             }
         }
-        rows.status().map_err(|error| rocksdb_error("scan rows", &error))
+        let keys = Some((family, &range.start[..], end(range)));
+        rows.status().map_err(|error| self.database.failed_read("scan rows", &error, keys))
     }
 }
 
@@ -360,7 +394,7 @@ pub(crate) trait RowsStats: Send + Sync {
 
 impl RowsStats for Database {
     fn stats(&self) -> Stats {
-        let property = |name: &str| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
+        let rate = self.write_rate_max();
         let sum = |name: &str| {
             let families = FAMILIES.iter().filter_map(|family| self.db.cf_handle(crate::rows::name(*family)));
             families.filter_map(|handle| self.db.property_int_value_cf(handle, name).ok().flatten()).sum()
@@ -380,7 +414,7 @@ impl RowsStats for Database {
             ),
             (
                 "rows_level_0_files",
-                "Most SST files in level 0 of any column family. RocksDB throttles writes at 20",
+                "Most SST files in level 0 of any column family. Writes slow down at 20",
                 FAMILIES.into_iter().filter_map(|family| self.level_0_files(family).ok()).max().unwrap_or(0),
             ),
             (
@@ -388,12 +422,17 @@ impl RowsStats for Database {
                 "Target size of the items' base level, which grows with the data",
                 self.layout.lock().level_base_bytes,
             ),
-            ("rows_stalled", "1 while RocksDB has stopped writes, otherwise 0", property("rocksdb.is-write-stopped")),
+            (
+                "rows_stalled",
+                "1 while writes wait for a flush or a compaction, otherwise 0",
+                u64::from(rate == Some(0)),
+            ),
             (
                 "rows_delayed_bytes_per_second",
-                "Rate to which RocksDB throttles writes, or 0 if writes are not throttled",
-                property("rocksdb.actual-delayed-write-rate"),
+                "Rate to which writes are slowed down because compactions are behind, or 0 if they are not",
+                rate.unwrap_or(0),
             ),
+            ("reserved_bytes", "Disk space that background work has reserved", self.space.reserved_bytes()),
         ]
     }
 }

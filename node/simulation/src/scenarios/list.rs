@@ -196,6 +196,14 @@ scenarios! {
     STALLED_DISK = "stalled-disk", impairments::stalled_disk;
     /// The nodes' disks become nearly full, one after another.
     FULL_DISKS = "full-disks", impairments::full_disks;
+    /// A node dies, and the only node that could take its replica has no room for it.
+    REPAIR_WITHOUT_SPACE = "repair-without-space", disks::repair_without_space;
+    /// A global index is added while one disk has no room for it.
+    BACKFILL_WITHOUT_SPACE = "backfill-without-space", disks::backfill_without_space;
+    /// A node dies, and the snapshot that replaces its replica needs a damaged file.
+    DAMAGED_SNAPSHOT_SOURCE = "damaged-snapshot-source", disks::damaged_snapshot_source;
+    /// A leader's node cannot flush its rows, while clients write and read through all nodes.
+    BLOCKED_FLUSHES = "blocked-flushes", disks::blocked_flushes;
     /// A leader's clock is wrong by minutes or by a month, and its node restarts with that clock.
     WRONG_CLOCK = "wrong-clock", impairments::wrong_clock;
     /// All nodes start with clocks that are a month ahead, and the clocks are corrected while the nodes run.

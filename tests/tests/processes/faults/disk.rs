@@ -65,21 +65,23 @@ async fn corrupt_sst_data_is_never_served() {
     if is_up {
         let client = cluster.client(0);
         let mut failed = false;
-        for number in 0..WRITERS {
+        'reads: for number in 0..WRITERS {
             for value in (1..).filter(|value| value % 4 != 0).take(50) {
                 match strong_get(&client, Cluster::TABLE, &format!("item-{number}-{value}")).await {
                     Ok(Some(item)) => assert_eq!(stator_tests::number(&item, "value"), Some(value)),
                     Ok(None) => panic!("item-{number}-{value} is missing, but the read reported no error"),
-                    Err(_) => failed = true,
+                    Err(_) => {
+                        failed = true;
+                        break 'reads;
+                    }
                 }
             }
         }
         assert!(failed, "no read detected the corruption");
     }
-    let status = cluster.nodes[0].wait_for_exit();
+    // Only damage in the rows that the node needs in order to start stops it.
     let log = cluster.nodes[0].log_output();
-    assert_eq!(status.code(), Some(1), "{log}");
-    assert!(log.contains("error: ") && !log.contains("panicked"), "{log}");
+    assert!(log.contains("damaged") && !log.contains("panicked"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

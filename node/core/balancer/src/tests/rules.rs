@@ -6,6 +6,7 @@ use super::*;
 use crate::{
     Reason,
     report::{DiskSpace, Load, Resources},
+    status::{NodeLoss, SpaceStatus},
     view::PartitionStats,
 };
 use stator_item::Token;
@@ -62,10 +63,14 @@ impl Given {
 
     fn with_disks(mut self, used_percent: &[u64]) -> Given {
         for (id, used) in (1..).map(NodeId).zip(used_percent) {
-            let disk = Some(DiskSpace { free_bytes: (100 - used) * GIB, total_bytes: 100 * GIB });
+            let disk = Some(DiskSpace { free_bytes: (100 - used) * GIB, total_bytes: 100 * GIB, reserve_bytes: GIB });
             self.view.resources.insert(id, Resources { disk, ..Resources::default() });
         }
         self
+    }
+
+    fn space(&self) -> SpaceStatus {
+        SpaceStatus::of(&Round::new(&self.catalog, &self.view, &self.settings))
     }
 
     fn cold(self) -> Given {
@@ -136,7 +141,40 @@ fn largest_replica_leaves_a_full_disk_for_one_that_has_room() {
     let disk_moves = |disks| cluster().with_disks(disks).moves().into_iter().filter(|text| text.ends_with("Disk"));
     assert_eq!(disk_moves(&[86, 50, 50, 50]).collect::<Vec<_>>(), ["move 2 1>4 Disk"]);
     assert_eq!(disk_moves(&[85, 50, 50, 50]).count(), 0);
-    assert_eq!(cluster().with_disks(&[86, 50, 50, 75]).all_moves().iter().filter(|text| text.contains('>')).count(), 0);
+}
+
+#[test]
+fn disk_above_the_target_receives_a_replica_only_if_it_stays_emptier_than_the_source() {
+    let cluster = |disks| given("aaaa", "213 213").with_mib(&[900, 1_024]).with_disks(disks);
+    let count = |disks| cluster(disks).all_moves().iter().filter(|text| text.contains('>')).count();
+    assert_eq!([count(&[86, 50, 50, 78]), count(&[86, 50, 50, 85]), count(&[50, 50, 50, 78])], [1, 0, 0]);
+    assert_eq!(cluster(&[86, 50, 50, 78]).space().unrelieved, BTreeSet::new());
+    assert_eq!(cluster(&[86, 50, 50, 85]).space().unrelieved, BTreeSet::from([NodeId(1)]));
+}
+
+#[test]
+fn repair_that_does_not_fit_above_the_reserve_is_not_started_and_is_reported() {
+    for (used_percent, repairs, unrepaired) in [(94, 2, 0), (97, 1, 1), (99, 0, 2)] {
+        let mut cluster = given("aaaa", "124 124").with_mib(&[1, 2_048]).with_disks(&[10, 10, used_percent, 10]);
+        (cluster.view.alive, cluster.view.presumed_lost) = ([1, 2, 3].map(NodeId).into(), [NodeId(4)].into());
+        assert_eq!(cluster.moves().iter().filter(|text| text.starts_with("repair")).count(), repairs);
+        assert_eq!(cluster.space().unrepaired_partitions, unrepaired);
+    }
+}
+
+#[test]
+fn shared_zone_that_waits_for_disk_space_is_reported() {
+    let cluster = |used_percent| given("abcb", "124").with_disks(&[10, 10, used_percent, 10]);
+    assert_eq!([10, 80].map(|used_percent| cluster(used_percent).space().unseparated_partitions), [0, 1]);
+}
+
+#[test]
+fn loss_of_a_node_is_absorbed_only_if_its_replicas_fit_on_nodes_that_lack_them() {
+    let loss = |disks: &[u64]| given("aaaa", "123 123 234").with_mib(&[4_096; 3]).with_disks(disks).space().node_loss;
+    assert_eq!(loss(&[10, 98, 98, 10]), NodeLoss::Absorbed);
+    assert_eq!(loss(&[10, 10, 10, 92]), NodeLoss::NotAbsorbed { node: NodeId(1), bytes: 4 * GIB });
+    assert_eq!(loss(&[10, 10]), NodeLoss::Unknown);
+    assert_eq!(given("aaa", "123").with_disks(&[10; 3]).space().node_loss, NodeLoss::TooFewNodes);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The requests and responses that nodes exchange on `Service::Catalog`.
 
 use crate::{
-    impairments::Impairment,
+    impairments::{DiskReport, Impairment},
     recovery::{Inventory, StoredReplicas},
 };
 use serde::{Deserialize, Serialize};
@@ -109,6 +109,7 @@ pub(crate) enum Answer {
         impairments: BTreeSet<Impairment>,
         /// The tables that have used up their share of the node's stream quota.
         full_streams: BTreeSet<TableId>,
+        disk: DiskReport,
     },
     Inventory(Inventory),
     /// The bytes that each replica has received in its current snapshot transfer.

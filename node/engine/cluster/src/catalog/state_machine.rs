@@ -32,6 +32,8 @@ mod tag {
     pub const REMOVED: u8 = 204;
     /// Key tag of the row that stores the last deletion of a secret that this node has erased from its files.
     pub const ERASED: u8 = 205;
+    /// Key tag of the row with the scrubber's progress, which is kept too.
+    pub const SCRUB: u8 = 206;
 }
 
 fn key(tag: u8, rest: &[u8]) -> Bytes {
@@ -52,6 +54,16 @@ pub(super) fn erased_key() -> Bytes {
 /// Returns the range of the rows that store the catalog, in the family `State`.
 pub fn catalog_rows() -> KeyRange {
     KeyRange { start: key(tag::SNAPSHOT, &[]), end: Some(key(tag::JOURNAL + 1, &[])) }
+}
+
+pub(crate) fn scrub_key() -> Bytes {
+    key(tag::SCRUB, &[])
+}
+
+/// Returns the range of all rows with these tags. `Disk::rewrite_catalog_from_memory` must write each of them, except
+/// [`tag::ERASED`], whose loss only repeats an erasure.
+pub(crate) fn key_range() -> KeyRange {
+    KeyRange { start: key(tag::SNAPSHOT, &[]), end: Some(key(tag::SCRUB + 1, &[])) }
 }
 
 fn journal_range() -> KeyRange {
@@ -173,6 +185,15 @@ impl CatalogStateMachine {
         let index = state.applied.position.map_or(0, |position| position.index);
         drop(state);
         self.rows.flush().map(|()| index)
+    }
+
+    /// Writes all rows of the open `replica` again from memory, because their file is damaged.
+    pub fn rewrite(&self, replica: ReplicaId, since: u64) -> Result<(), DiskError> {
+        let (mut state, mut batch) = (self.state.lock(), WriteBatch::default());
+        CatalogStateMachine::write_snapshot(&mut state, &mut batch);
+        batch.put(Family::State, key(tag::APPLIED, &[]), encode_applied(&state.applied));
+        batch.put(Family::State, key(tag::OWN_REPLICA, &[]), stator_format::encode(&OwnReplica { replica, since }, 20));
+        self.rows.write(batch)
     }
 
     fn write_snapshot(state: &mut State, batch: &mut WriteBatch) {
@@ -341,8 +362,11 @@ impl SnapshotSink for SnapshotReceiver {
         CatalogStateMachine::write_snapshot(&mut state, &mut batch);
         batch.put(Family::State, key(tag::APPLIED, &[]), encode_applied(&state.applied));
         self.rows.write(batch)?;
+        // Async tasks take this lock, and the flush may be slow.
+        let catalog = state.catalog.clone();
+        drop(state);
         self.rows.flush()?;
-        self.copy.publish(&state.catalog);
+        self.copy.publish(&catalog);
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use super::{
 use crate::{error::ClusterError, metrics::Metrics, partition_client::Deadline, removed::LastRemoval};
 use stator_catalog::{Catalog, Change, FIRST_NODE, FIRST_REPLICA, Role};
 use stator_consensus::{ConsensusError, Group, Groups};
-use stator_environment::{RaftLog, ReplicaLogState, Rows};
+use stator_environment::{DiskError, RaftLog, ReplicaLogState, Rows};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
@@ -83,7 +83,9 @@ impl CatalogWatcher {
         state_machine: Arc<CatalogStateMachine>,
         own_replica: OwnReplica,
     ) -> Result<(), ClusterError> {
-        CatalogStateMachine::store_own_replica(&*self.rows, own_replica)?;
+        let rows = self.rows.clone();
+        let store = move || CatalogStateMachine::store_own_replica(&*rows, own_replica);
+        self.client.environment.on_disk("create the catalog's replica", store).await?;
         let group = self.groups.open(PartitionId::CATALOG, own_replica.replica, state_machine.clone()).await?;
         *self.client.replica.write() = Some(CatalogReplica { group, state_machine, since: own_replica.since });
         Ok(())
@@ -96,7 +98,9 @@ impl CatalogWatcher {
         loop {
             match self.reconcile_replica().await {
                 Ok(()) => {}
-                Err(ClusterError::Disk(error) | ClusterError::Consensus(ConsensusError::Disk(error))) => {
+                Err(ClusterError::Disk(error) | ClusterError::Consensus(ConsensusError::Disk(error)))
+                    if !matches!(error, DiskError::DamagedFile(_)) =>
+                {
                     let reason = format!("cannot open or close this node's catalog replica: {error}");
                     self.failure.send_replace(Some(reason));
                     return;
@@ -164,7 +168,9 @@ impl CatalogWatcher {
     /// Deletes the state and the Raft log of a catalog replica that is not running.
     async fn delete_replica(&self, replica: ReplicaId, catalog: &Catalog) -> Result<(), ClusterError> {
         self.last_removal.record(catalog)?;
-        CatalogStateMachine::delete_state(&*self.rows)?;
+        let rows = self.rows.clone();
+        let delete = move || CatalogStateMachine::delete_state(&*rows);
+        self.client.environment.on_disk("delete the catalog's replica", delete).await?;
         self.groups.remove(replica).await?;
         Ok(())
     }

@@ -10,7 +10,7 @@ use stator_catalog::{
     placement::configurations, voters,
 };
 use stator_consensus::ConsensusError;
-use stator_environment::ReplicaLogState;
+use stator_environment::{DiskError, ReplicaLogState};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use stator_mutants::Mutant;
 use stator_replica::{Claim, ItemRange, Replica, build_successors};
@@ -83,8 +83,12 @@ impl Host {
                         () = self.deps.claims.changed() => {}
                     }
                 }
-                // Stop the node, because a disk that has failed once cannot be trusted again.
-                Err(ConsensusError::Disk(error)) => {
+                // Stop the node, because a disk that has failed once cannot be trusted again. A damaged file is
+                // repaired, but that needs its replicas to be open.
+                Err(ConsensusError::Disk(error))
+                    if !matches!(error, DiskError::DamagedFile(_))
+                        || self.reconciled_revision.load(Ordering::Acquire) == 0 =>
+                {
                     let reason = format!("cannot reconcile this node's replicas with the catalog: {error}");
                     self.deps.failure.send_replace(Some(reason));
                     return;

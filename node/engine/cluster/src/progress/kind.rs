@@ -136,7 +136,7 @@ impl WorkKind {
                 "check that all partitions of the table have leaders, and read the log of the catalog's leader"
             }
             WorkKind::IndexBackfill | WorkKind::IndexFeed => {
-                "check that the index's partitions have leaders and enough write capacity"
+                "check that the index's partitions have leaders, enough write capacity and disk space"
             }
             WorkKind::Mapping => {
                 "records are lost after a day. Read `stator logs FUNCTION`. If the function is not called, create the \

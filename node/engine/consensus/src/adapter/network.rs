@@ -24,6 +24,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use stator_environment::DiskError;
 use stator_item::{NodeId, ReplicaId};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -224,6 +225,8 @@ impl RaftNetworkV2<Types> for Link {
             }
             Err(SendError::HigherVote(other)) => format!("unexpected vote {other:?}"),
             Err(SendError::Failed(reason)) => reason,
+            // The node transfers the leadership once it has verified the file.
+            Err(SendError::Disk(DiskError::DamagedFile(reason))) => reason,
             Err(SendError::Disk(error)) => {
                 self.context.fail(&error);
                 error.to_string()

@@ -9,7 +9,7 @@ use super::{
     types::LogId,
 };
 use crate::{
-    Applied, Committed,
+    Applied, Committed, backpressure,
     encoding::{decode_stored_membership, encode_membership},
 };
 use futures::{Stream, TryStreamExt};
@@ -106,6 +106,9 @@ impl RaftStateMachine<Types> for State {
             // A backlog must not keep the thread from other groups.
             if batch > 0 {
                 tokio::task::yield_now().await;
+            }
+            if let Some(replica) = self.log.context.replica.upgrade().filter(|it| !it.state.write_delay().is_zero()) {
+                Box::pin(backpressure::wait_to_apply(&replica)).await;
             }
             let count = self.load(&mut next).await?;
             let (committed, proposers): (Vec<_>, Vec<_>) =

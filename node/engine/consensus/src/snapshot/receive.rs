@@ -128,11 +128,10 @@ fn check_offer(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Re
     {
         return Ok(SnapshotResponse::HigherVote(own));
     }
+    if replica.node.snapshots_refused_until.lock().get(&replica.id).is_some_and(|until| replica.node.now() < *until) {
+        return Err("the disk is too full for the snapshot, or has a damaged file".to_owned());
+    }
     if replica.is_installing() {
-        if replica.node.snapshots_refused_until.lock().get(&replica.id).is_some_and(|until| replica.node.now() < *until)
-        {
-            return Err("the disk is too full for the snapshot".to_owned());
-        }
         // Reject a snapshot that is older than the purged position, because the log cannot restart before it.
         let behind = log.purged.is_some_and(|(index, _)| index > position.index);
         return if behind {
@@ -158,7 +157,9 @@ async fn start_install(
     if !head_is_valid(&head) {
         return Err("the snapshot has an invalid membership record".to_owned());
     }
-    let log = replica.log();
+    let (log, state) = (replica.log(), replica.state.clone());
+    let reserved = blocking(replica, move || state.reserve(head.bytes)).await;
+    let reservation = reserved.map_err(|error| fail_installation(replica, &error))?;
     // The replica may have voted or purged entries since the offer's check.
     let is_needed = |stored: LogSummary| {
         stored.vote.unwrap_or_default().term <= vote.term && stored.applied_mark() < Some(head.position)
@@ -179,7 +180,8 @@ async fn start_install(
     started.await.map_err(|error| fail_replica(replica, &error))?;
     let state = replica.state.clone();
     match blocking(replica, move || state.install()).await {
-        Ok(sink) => {
+        Ok(mut sink) => {
+            reservation.into_iter().for_each(|reservation| sink.use_reservation(reservation));
             let applied = Applied { position: Some(head.position), membership: head.membership };
             Ok(IncomingSnapshot {
                 transfer,
@@ -205,7 +207,7 @@ async fn write_chunk(
     replica.leases.start_no_vote_period();
     replica.node.metrics.snapshot_received_bytes.inc_by(chunk.len() as u64);
     blocking(replica, move || current.sink.chunk(chunk).map(|()| current)).await.map_err(|error| match error {
-        DiskError::Full { .. } => fail_installation(replica, &error),
+        DiskError::Full { .. } | DiskError::DamagedFile(_) => fail_installation(replica, &error),
         // A chunk that cannot be decoded must not stop the node.
         _ => error.to_string(),
     })
@@ -265,15 +267,20 @@ async fn blocking<T: Send + 'static>(
     replica.node.environment.on_disk("install a snapshot", work).await
 }
 
-/// Handles an error of the state machine, and returns its message. A full disk fails only this transfer, because the
-/// marker in the log keeps the replica waiting for the next one.
+/// Handles an error of the state machine, and returns its message. A full disk or a damaged file fails only this
+/// transfer, because the marker in the log keeps the replica waiting for the next one.
 fn fail_installation(replica: &Replica, error: &DiskError) -> String {
-    if !matches!(error, DiskError::Full { .. }) {
-        return fail_replica(replica, error);
-    }
-    tracing::warn!(replica = replica.id.0, %error, "a snapshot does not fit on the disk: free up space; will retry");
     let (node, now) = (&replica.node, replica.node.now());
-    node.metrics.snapshots_without_space.inc();
+    match error {
+        DiskError::Full { .. } => {
+            tracing::warn!(replica = replica.id.0, %error, "a snapshot does not fit: free up disk space; will retry");
+            node.metrics.snapshots_without_space.inc();
+        }
+        DiskError::DamagedFile(_) => {
+            tracing::warn!(replica = replica.id.0, %error, "a snapshot waits for the removal of a damaged file");
+        }
+        _ => return fail_replica(replica, error),
+    }
     let mut refused = node.snapshots_refused_until.lock();
     refused.retain(|_, until| now < *until);
     refused.insert(replica.id, now + FULL_DISK_RETRY_DELAY);

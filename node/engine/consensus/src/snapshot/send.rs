@@ -88,7 +88,9 @@ impl Sender<'_> {
         let (node, applied) = (&self.replica.node, source.applied());
         let position = applied.position.ok_or_else(no_snapshot_error)?;
         let mut last = position;
-        let mut chunk_kind = ChunkKind::First(SnapshotHead { position, membership: applied.membership });
+        let measured = source.clone();
+        let bytes = node.environment.blocking(move || measured.bytes()).await.unwrap_or_default();
+        let mut chunk_kind = ChunkKind::First(SnapshotHead { position, membership: applied.membership, bytes });
         let mut cursor: Option<Bytes> = None;
         for number in 0.. {
             self.record_progress(last, false);

@@ -146,7 +146,11 @@ fn snapshot_sends_the_state_in_chunks_and_retries_a_lost_chunk() {
         assert!(fixture.group().is_sending_snapshot());
         fixture.on(&[3], ALL, Reaction::Accept);
         fixture.matched(3, 6).await;
-        let head = SnapshotHead { position: at(1, 6), membership: fixture.cluster.state(1).rows().applied.membership };
+        let head = SnapshotHead {
+            position: at(1, 6),
+            bytes: 0,
+            membership: fixture.cluster.state(1).rows().applied.membership,
+        };
         let expected = [0, 0, 1, 2, 3, 4, 5].map(|number| {
             let chunk_kind = if number == 0 { ChunkKind::First(head.clone()) } else { ChunkKind::Middle };
             let content = if number == 5 { (true, Bytes::new()) } else { (false, payload(2 + number)) };

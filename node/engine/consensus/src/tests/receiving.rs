@@ -18,6 +18,7 @@ fn head(position: LogPosition) -> SnapshotHead {
     SnapshotHead {
         position,
         membership: encode_membership(Some(at(2, 2)), &membership_of(&members(1..=3), &members([4]))),
+        bytes: 0,
     }
 }
 
@@ -84,7 +85,7 @@ fn outdated_or_invalid_snapshot_does_not_wipe_the_state() {
             assert_eq!((sender.offer(position).await, sender.first(position).await), (answer.clone(), answer));
         }
         let sender = Sender(fixture.peer(LEADER), 1);
-        let invalid_head = SnapshotHead { position: SNAPSHOT, membership: Bytes::from_static(b"?") };
+        let invalid_head = SnapshotHead { position: SNAPSHOT, bytes: 0, membership: Bytes::from_static(b"?") };
         assert_eq!(sender.chunk(0, ChunkKind::First(invalid_head), false).await, None);
         assert_eq!((sender.middle(1).await, sender.entries(6..=6).await), (None, None));
         assert_eq!(sender.offer(at(2, 6)).await, Some(Continue));

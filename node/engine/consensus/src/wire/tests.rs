@@ -76,7 +76,8 @@ fn request_with_unknown_version_is_rejected() {
 
 #[test]
 fn snapshot_chunk_round_trips() {
-    let head = SnapshotHead { position: LogPosition { term: 2, index: 9 }, membership: Bytes::from_static(b"m") };
+    let head =
+        SnapshotHead { position: LogPosition { term: 2, index: 9 }, membership: Bytes::from_static(b"m"), bytes: 7 };
     let body = SnapshotBody::Chunk { transfer: 4, number: 0, chunk_kind: ChunkKind::First(head) };
     let request = SnapshotRequest { to: 1, vote: VOTE, body };
     for (last, chunk) in [(true, b"".as_slice()), (false, b"piece")] {
@@ -91,7 +92,7 @@ fn snapshot_chunk_round_trips() {
 fn snapshot_header_with_voter_without_node_is_invalid() {
     let record =
         MembershipRecord { position: None, voters: vec![BTreeSet::from([1, 2])], nodes: BTreeMap::from([(1, 1)]) };
-    let head = |membership| SnapshotHead { position: LogPosition::default(), membership };
+    let head = |membership| SnapshotHead { position: LogPosition::default(), membership, bytes: 0 };
     assert!(!head_is_valid(&head(encode(&record))));
     assert!(!head_is_valid(&head(Bytes::from_static(b"?"))));
     assert!(head_is_valid(&head(encode_membership(None, &members()))));

@@ -53,7 +53,8 @@ async fn snapshot_contains_each_row_exactly_once_for_any_chunk_size() {
         })
         .collect();
     let ranges = ranges.map(|(family, start, end)| (family, KeyRange { start: start.into(), end: Some(end.into()) }));
-    let source = Source { view: disk.view().unwrap(), applied: Applied::default(), ranges: ranges.to_vec() };
+    let source =
+        Source { rows: None, view: disk.view().unwrap(), applied: Applied::default(), ranges: ranges.to_vec() };
     for bytes_max in 1..200 {
         let chunks = chunks(&source, bytes_max);
         assert!(

@@ -9,7 +9,8 @@ use stator_catalog::PartitionDescription;
 use stator_commands::{Command, CommandId};
 use stator_consensus::Groups;
 use stator_environment::{
-    Clock, Direction, DiskError, Environment, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
+    Clock, Direction, DiskError, Environment, Family, KeyRange, MaxReadTier, RowFiles, Rows, RowsView, SortedFiles,
+    Space, WriteBatch,
 };
 use stator_item::{NodeId, PartitionId, ReplicaId, Timestamp};
 use stator_partition::Attempt;
@@ -155,8 +156,16 @@ impl Rows for Disk {
         self.memory.size(family, range)
     }
 
-    fn is_nearly_full(&self) -> bool {
-        false
+    fn write_delay(&self) -> std::time::Duration {
+        self.memory.write_delay()
+    }
+
+    fn space(&self) -> &Arc<Space> {
+        self.memory.space()
+    }
+
+    fn files(&self) -> &dyn RowFiles {
+        self.memory.files()
     }
 }
 

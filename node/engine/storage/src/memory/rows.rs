@@ -1,16 +1,21 @@
 //! An in-memory, multi-version implementation of [`Rows`]. Snapshots, durable reads and crashes are all implemented as
 //! reads at a given batch number.
 
+mod damage;
+
 use bytes::Bytes;
+use damage::InjectedDamage;
 use parking_lot::RwLock;
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, SortedFiles, WriteBatch,
+    Direction, DiskError, Family, FreeSpace, KeyRange, MaxReadTier, Reservation, RowFiles, Rows, RowsView, SortedFiles,
+    Space, WriteBatch,
     disk::{Visit, Write},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
     sync::Arc,
+    time::Duration,
 };
 
 type Key = (Family, Bytes);
@@ -21,9 +26,17 @@ type Block = Vec<(Bytes, Option<Bytes>)>;
 const BLOCK_ROWS: usize = 32;
 
 /// In-memory rows that can simulate a crash: [`MemoryRows::crash`] discards unflushed batches.
-#[derive(Default)]
 pub struct MemoryRows {
     versions: Arc<RwLock<Versions>>,
+    space: Arc<Space>,
+}
+
+impl Default for MemoryRows {
+    fn default() -> MemoryRows {
+        let versions = Arc::<RwLock<Versions>>::default();
+        let measured = Arc::clone(&versions);
+        MemoryRows { versions, space: Space::new(move || measured.read().free_space()) }
+    }
 }
 
 /// A call of [`SortedFiles`], at which [`MemoryRows::set_full_at`] injects a full disk.
@@ -47,7 +60,13 @@ struct Versions {
     views: BTreeMap<u64, usize>,
     failure: Option<DiskError>,
     is_nearly_full: bool,
+    /// The free space of the empty disk. `None` is unlimited.
+    capacity: Option<FreeSpace>,
     full_at: Option<FileStep>,
+    write_delay: Duration,
+    damage: Option<InjectedDamage>,
+    /// The number of damaged files that have been removed.
+    removals: u64,
     /// Keys that count as cached, because they were written or read since the last flush. All other rows count as being
     /// on disk only.
     in_memory: BTreeSet<Key>,
@@ -81,6 +100,18 @@ impl MemoryRows {
         self.versions.write().is_nearly_full = is_nearly_full;
     }
 
+    /// Gives the disk a size, such that `space` is free now. Only the current rows take space.
+    pub fn set_free_space(&self, space: Option<FreeSpace>) {
+        let mut versions = self.versions.write();
+        let used = versions.used_bytes();
+        versions.capacity = space.map(|space| FreeSpace { free_bytes: space.free_bytes + used, ..space });
+    }
+
+    /// Sets the result of [`Rows::write_delay`], as if flushes were behind.
+    pub fn set_write_delay(&self, delay: Duration) {
+        self.versions.write().write_delay = delay;
+    }
+
     /// Makes `step` of all sorted files fail with [`DiskError::Full`], or none if it is `None`. Batches still succeed,
     /// as they do within the reserve of a real disk.
     pub fn set_full_at(&self, step: Option<FileStep>) {
@@ -96,6 +127,19 @@ impl MemoryRows {
 impl Versions {
     fn check(&self) -> Result<(), DiskError> {
         self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn used_bytes(&self) -> u64 {
+        let sizes = self.rows.iter().filter_map(|((_, key), row)| Some(key.len() + row.back()?.1.as_ref()?.len()));
+        sizes.sum::<usize>() as u64
+    }
+
+    fn free_space(&self) -> Option<FreeSpace> {
+        if self.is_nearly_full {
+            return Some(FreeSpace { free_bytes: 768 << 20, reserve_bytes: 1 << 30 });
+        }
+        let capacity = self.capacity?;
+        Some(FreeSpace { free_bytes: capacity.free_bytes.saturating_sub(self.used_bytes()), ..capacity })
     }
 
     fn check_space(&self, step: FileStep) -> Result<(), DiskError> {
@@ -128,7 +172,11 @@ impl Versions {
         match tier {
             MaxReadTier::Memory if !self.in_memory.contains(&key) => return Err(DiskError::NotInMemory),
             MaxReadTier::Memory => {}
-            MaxReadTier::Disk => drop(self.in_memory.insert(key)),
+            MaxReadTier::Disk if self.in_memory.contains(&key) => {}
+            MaxReadTier::Disk => {
+                self.check_damage(&key)?;
+                self.in_memory.insert(key);
+            }
         }
         Ok(())
     }
@@ -205,6 +253,10 @@ impl Rows for MemoryRows {
         Ok(())
     }
 
+    fn write_delay(&self) -> Duration {
+        self.versions.read().write_delay
+    }
+
     fn flush(&self) -> Result<(), DiskError> {
         let mut versions = self.versions.write();
         versions.check()?;
@@ -215,15 +267,20 @@ impl Rows for MemoryRows {
     }
 
     fn create_files(&self, family: Family) -> Result<Box<dyn SortedFiles>, DiskError> {
-        Ok(Box::new(MemoryFiles { versions: Arc::clone(&self.versions), family, rows: Vec::new() }))
+        let reservation = Arc::new(self.space.reserve_as_written());
+        Ok(Box::new(MemoryFiles { versions: Arc::clone(&self.versions), family, rows: Vec::new(), reservation }))
     }
 
     fn compact(&self, _family: Family, _range: &KeyRange) -> Result<(), DiskError> {
         self.versions.read().check()
     }
 
-    fn is_nearly_full(&self) -> bool {
-        self.versions.read().is_nearly_full
+    fn space(&self) -> &Arc<Space> {
+        &self.space
+    }
+
+    fn files(&self) -> &dyn RowFiles {
+        self
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {
@@ -240,9 +297,14 @@ struct MemoryFiles {
     versions: Arc<RwLock<Versions>>,
     family: Family,
     rows: Vec<(Bytes, Bytes)>,
+    reservation: Arc<Reservation>,
 }
 
 impl SortedFiles for MemoryFiles {
+    fn use_reservation(&mut self, reservation: Arc<Reservation>) {
+        self.reservation = reservation;
+    }
+
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), DiskError> {
         self.versions.read().check_space(FileStep::Put)?;
         if self.rows.last().is_some_and(|(last, _)| key <= &last[..]) {
@@ -255,6 +317,7 @@ impl SortedFiles for MemoryFiles {
 
     /// Never flushes, although RocksDB does if a write buffer overlaps the files. Callers must not rely on that.
     fn ingest(self: Box<Self>) -> Result<(), DiskError> {
+        self.reservation.consume(self.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())?;
         let mut versions = self.versions.write();
         versions.check_space(FileStep::Ingest)?;
         versions.last += 1;
@@ -273,6 +336,7 @@ struct MemoryView {
     versions: Arc<RwLock<Versions>>,
     at: u64,
     tier: MaxReadTier,
+    removals: u64,
 }
 
 impl MemoryView {
@@ -281,12 +345,13 @@ impl MemoryView {
         versions.check()?;
         let at = versions.last;
         *versions.views.entry(at).or_default() += 1;
-        Ok(Arc::new(MemoryView { versions: Arc::clone(all), at, tier }))
+        Ok(Arc::new(MemoryView { versions: Arc::clone(all), at, tier, removals: versions.removals }))
     }
 
     fn read_block(&self, family: Family, range: &KeyRange, direction: Direction) -> Result<Block, DiskError> {
         let mut versions = self.versions.write();
         versions.check()?;
+        versions.check_view(self.removals)?;
         let rows = versions.keys(family, range).map(|((_, key), row)| (key.clone(), version(row, self.at)));
         let block: Block = match direction {
             Direction::Forward => rows.take(BLOCK_ROWS).collect(),
@@ -299,7 +364,9 @@ impl MemoryView {
 
 impl RowsView for MemoryView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        self.versions.write().get_within(self.tier, family, key, self.at)
+        let mut versions = self.versions.write();
+        versions.check_view(self.removals)?;
+        versions.get_within(self.tier, family, key, self.at)
     }
 
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError> {

@@ -22,6 +22,7 @@ mod record;
 mod recover;
 mod replica_index;
 mod segment;
+mod verify;
 mod writer;
 
 #[cfg(test)]
@@ -34,7 +35,7 @@ use parking_lot::{Condvar, Mutex};
 use record::{Change, ENTRY_HEADER_BYTES};
 use replica_index::Location;
 use stator_encryption::{Backlog, Encryption};
-use stator_environment::{DiskError, DoneCallback, RaftLog, ReplicaLogState};
+use stator_environment::{DiskError, DoneCallback, Files, RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{
     collections::VecDeque,
@@ -75,6 +76,8 @@ struct State {
     is_reclaim_requested: bool,
     /// Segments with a lower number are replaced like those with an old data key.
     replace_before: u32,
+    /// The newest segment that was found to be damaged. It and all older ones are reclaimed as soon as possible.
+    damaged_segment: Option<u32>,
 }
 
 /// A record that is queued for the writer thread.
@@ -263,6 +266,10 @@ impl RaftLog for FileLog {
 
     fn size(&self) -> u64 {
         self.shared.state.lock().index.bytes()
+    }
+
+    fn files(&self) -> Option<&dyn Files> {
+        Some(self)
     }
 }
 

@@ -5,7 +5,8 @@
 //! rewritten to the newest segment. Its entries are normally left until they are purged. If the log holds more dead
 //! than live bytes, they are rewritten too, a few with each batch, so that an idle replica cannot pin the segments
 //! filled by busy ones. The same happens to a segment that is plain or has an old data key while encryption is on,
-//! unless the disk is nearly full.
+//! unless the disk is nearly full, and to a damaged segment and all before it. A damaged entry cannot be rewritten, so
+//! its segment stays until it is purged.
 
 #[cfg(test)]
 mod tests;
@@ -18,9 +19,12 @@ use super::{
     writer::Writer,
 };
 use stator_environment::DiskError;
+use std::time::{Duration, Instant};
 
 /// Approximate limit on the bytes of entries that are copied out of an old segment per batch.
 const MOVE_BYTES_MAX: usize = 1 << 20;
+/// Delay between attempts to rewrite the entries of a segment in which one is damaged.
+const DAMAGE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 enum ReclaimStep {
     Nothing,
@@ -33,7 +37,8 @@ impl Writer {
     /// batches.
     pub(super) fn reclaim(&mut self) -> Result<(), DiskError> {
         let is_requested = self.active.number < self.shared.state.lock().replace_before;
-        if self.should_rewrite(is_requested, self.active.cipher.as_ref().map(|cipher| cipher.id().key)) {
+        let is_damaged = self.shared.state.lock().damaged_segment == Some(self.active.number);
+        if is_damaged || self.should_rewrite(is_requested, self.active.cipher.as_ref().map(|cipher| cipher.id().key)) {
             self.roll_over(0)?;
         }
         while self.written >= self.reclaim_after {
@@ -56,7 +61,14 @@ impl Writer {
                     self.moved_up_to = None;
                     return Ok(());
                 }
-                ReclaimStep::Move(_, runs) => self.move_entries(runs)?,
+                ReclaimStep::Move(number, runs) => match self.move_entries(runs) {
+                    Err(DiskError::Damaged(reason)) => {
+                        self.shared.state.lock().record_damage(number, &reason);
+                        self.reclaim_paused_until = Some(Instant::now() + DAMAGE_RETRY_DELAY);
+                        return Ok(());
+                    }
+                    moved => moved?,
+                },
             }
         }
         Ok(())
@@ -72,9 +84,10 @@ impl Writer {
         }
         if oldest.live_bytes > 0 {
             let dead = size.saturating_sub(live);
-            if dead <= live.max(2 * self.segment_bytes)
-                && !self.should_rewrite(number < state.replace_before, oldest.data_key())
-            {
+            let is_needed = dead > live.max(2 * self.segment_bytes)
+                || state.damaged_segment >= Some(number)
+                || self.should_rewrite(number < state.replace_before, oldest.data_key());
+            if !is_needed || self.reclaim_paused_until.is_some_and(|until| Instant::now() < until) {
                 return ReclaimStep::Nothing;
             }
             let runs = state.index.live_runs_in(number, self.moved_up_to, MOVE_BYTES_MAX);

@@ -64,6 +64,8 @@ pub(super) struct Writer {
     pub(super) reclaim_after: u64,
     /// The replica at which the search for live entries in the oldest segment resumes.
     pub(super) moved_up_to: Option<ReplicaId>,
+    /// No entries are copied before this time, because the last attempt met a damaged one.
+    pub(super) reclaim_paused_until: Option<Instant>,
 }
 
 /// The segment that is being written.
@@ -123,6 +125,7 @@ impl Writer {
             next_expiry: (Instant::now() + EXPIRY_INTERVAL, 0),
             reclaim_after: 0,
             moved_up_to: None,
+            reclaim_paused_until: None,
         })
     }
 

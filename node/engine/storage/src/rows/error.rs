@@ -2,6 +2,14 @@
 
 use stator_environment::DiskError;
 
+/// Classifies the error of a call that reads SST files. Corruption then concerns only one of them.
+pub(super) fn read_error(action: &'static str, error: &rocksdb::Error) -> DiskError {
+    match rocksdb_error(action, error) {
+        DiskError::Damaged(reason) => DiskError::DamagedFile(reason),
+        other => other,
+    }
+}
+
 /// Classifies a RocksDB error by its kind, which RocksDB encodes in the first words of the message.
 pub(super) fn rocksdb_error(action: &'static str, error: &rocksdb::Error) -> DiskError {
     match error.kind() {

@@ -3,14 +3,12 @@
 use super::{Database, error::rocksdb_error, ffi::SortedFileWriter, options};
 use crate::error::file_error;
 use rocksdb::IngestExternalFileOptions;
-use stator_environment::{DiskError, Family, SortedFiles};
+use stator_environment::{DiskError, Family, Reservation, SortedFiles};
 use std::{
     collections::VecDeque,
     fs::{self, File},
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
-    thread,
-    time::{Duration, Instant},
 };
 
 /// The extension of files that are not ingested yet. They are in RocksDB's directory, where RocksDB ignores them,
@@ -18,11 +16,8 @@ use std::{
 const EXTENSION: &str = "ingest";
 /// A file is synced whenever it has grown by this much, so that a Raft log sync never waits behind a large write.
 const SYNC_BYTES: u64 = 1 << 20;
-/// Ingestion waits while level 0 has this many files. RocksDB slows down all writes at 20 files, and stops them at 36.
+/// Ingestion waits while level 0 has this many files. All writes slow down at 20 files, and stop at 36.
 pub(super) const LEVEL_0_FILES_MAX: u64 = 8;
-/// The longest wait of one file for compactions of level 0. It is well below the timeout of a snapshot chunk.
-const LEVEL_0_TIMEOUT: Duration = Duration::from_secs(15);
-const LEVEL_0_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the rows are flushed for one file. More than one flush is needed only if its range is being written.
 const FLUSHES_MAX: u32 = 3;
 
@@ -35,6 +30,7 @@ pub(super) struct RocksFiles {
     paths: VecDeque<PathBuf>,
     open: Option<OpenFile>,
     last_key: Option<Vec<u8>>,
+    reservation: Arc<Reservation>,
 }
 
 struct OpenFile {
@@ -46,11 +42,12 @@ struct OpenFile {
 
 impl RocksFiles {
     pub(super) fn new(database: Arc<Database>, family: Family) -> RocksFiles {
-        RocksFiles { database, family, paths: VecDeque::new(), open: None, last_key: None }
+        let reservation = Arc::new(database.space.reserve_as_written());
+        RocksFiles { database, family, paths: VecDeque::new(), open: None, last_key: None, reservation }
     }
 
     fn create(&mut self) -> Result<OpenFile, DiskError> {
-        self.check_space()?;
+        self.reservation.consume(0)?;
         let number = self.database.next_file.fetch_add(1, Ordering::Relaxed);
         let path = self.database.db.path().join(format!("{number}.{EXTENSION}"));
         self.paths.push_back(path.clone());
@@ -61,35 +58,17 @@ impl RocksFiles {
         Ok(OpenFile { writer, file, synced_bytes: 0 })
     }
 
-    /// Fails before the disk is really full, because RocksDB rejects all writes once a flush or its manifest has run
-    /// out of space. Files may use half of the reserve, so that a node that has just reached the reserve can still
-    /// replace a replica by one of the same size.
-    fn check_space(&self) -> Result<(), DiskError> {
-        match self.database.free_and_reserve_bytes() {
-            Some((free, reserve)) if free < reserve / 2 => Err(DiskError::Full { action: WRITE }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Waits for room in level 0, where a file lands if it fits into no lower level.
-    fn wait_for_level_0(&self) -> Result<(), DiskError> {
-        let deadline = Instant::now() + LEVEL_0_TIMEOUT;
-        while self.database.level_0_files(self.family)? >= LEVEL_0_FILES_MAX && Instant::now() < deadline {
-            thread::sleep(LEVEL_0_POLL_INTERVAL);
-        }
-        Ok(())
-    }
-
     fn ingest_file(&self, path: &Path) -> Result<(), DiskError> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         // RocksDB would flush while it blocks all writers. A flush of our own lets them continue.
         options.set_allow_blocking_flush(false);
         let (database, mut flushes) = (&self.database, 0);
+        let _ingesting = database.damage.ingestions.read();
         loop {
             match database.db.ingest_external_file_cf_opts(database.family(self.family)?, &options, vec![path]) {
                 Err(error) if error.as_ref().contains("requires flush") && flushes < FLUSHES_MAX => database.flush()?,
-                result => return result.map_err(|error| rocksdb_error("ingest a sorted file", &error)),
+                result => return result.map_err(|error| database.failed_read("ingest a sorted file", &error, None)),
             }
             flushes += 1;
         }
@@ -97,6 +76,10 @@ impl RocksFiles {
 }
 
 impl SortedFiles for RocksFiles {
+    fn use_reservation(&mut self, reservation: Arc<Reservation>) {
+        self.reservation = reservation;
+    }
+
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), DiskError> {
         // The writer checks the order only within one file.
         if self.last_key.as_deref().is_some_and(|last| key <= last) {
@@ -110,12 +93,13 @@ impl SortedFiles for RocksFiles {
         open.writer.put(key, value).map_err(|error| rocksdb_error(WRITE, &error))?;
         let bytes = open.writer.file_size();
         if bytes >= self.database.file_bytes {
+            self.reservation.consume(bytes - open.synced_bytes)?;
             return open.writer.finish().map_err(|error| rocksdb_error(WRITE, &error));
         }
         if bytes >= open.synced_bytes + SYNC_BYTES {
             open.file.sync_data().map_err(|error| file_error(WRITE, self.database.db.path(), &error))?;
+            self.reservation.consume(bytes - open.synced_bytes)?;
             open.synced_bytes = bytes;
-            self.check_space()?;
         }
         self.open = Some(open);
         Ok(())
@@ -127,8 +111,9 @@ impl SortedFiles for RocksFiles {
         }
         // Ingest one file at a time. Many files at once could fill level 0, and would block writers for longer.
         while let Some(path) = self.paths.front() {
-            self.wait_for_level_0()?;
-            self.check_space()?;
+            // A file lands in level 0 if it fits into no lower level.
+            self.database.wait_for_level_0(self.family, LEVEL_0_FILES_MAX)?;
+            self.reservation.consume(0)?;
             self.ingest_file(path)?;
             self.paths.pop_front();
         }

@@ -1,8 +1,8 @@
 //! Adapts the write buffer and level sizes of the items to the amount of data. See `docs/design/storage.md`.
 
-use super::{Database, error::rocksdb_error, options};
+use super::{Database, error::rocksdb_error};
 use crate::settings::Settings;
-use stator_environment::{DiskError, Family};
+use stator_environment::{DiskError, Family, FreeSpace};
 use std::sync::atomic::Ordering;
 
 const MIB: u64 = 1 << 20;
@@ -66,16 +66,18 @@ impl Layout {
         self.level_base_bytes > LEVEL_BASE_BYTES_MIN
     }
 
+    /// Returns the number of write buffers that may wait for a slow disk. They must fit in the memory budget.
+    pub fn waiting_buffers_max(self, settings: &Settings) -> u64 {
+        (settings.memory_bytes / self.buffer_bytes).clamp(3, 4)
+    }
+
     /// Returns the names and values of RocksDB's options.
-    fn options(self, settings: &Settings) -> [(&'static str, String); 6] {
-        // Writes stop when all buffers wait for a slow disk. They must fit in the memory budget even then.
-        let buffers = (settings.memory_bytes / self.buffer_bytes).clamp(3, u64::from(options::WRITE_BUFFERS_MAX));
+    fn options(self) -> [(&'static str, String); 5] {
         // In a large table, most reads are for keys that are not in the write buffer. A filter saves them its search.
         let (level_0_files, filter_ratio) = if self.is_large() { ("5", "0.01") } else { ("4", "0") };
         [
             ("max_bytes_for_level_base", self.level_base_bytes.to_string()),
             ("write_buffer_size", self.buffer_bytes.to_string()),
-            ("max_write_buffer_number", buffers.to_string()),
             ("level0_file_num_compaction_trigger", level_0_files.to_owned()),
             ("memtable_whole_key_filtering", self.is_large().to_string()),
             ("memtable_prefix_bloom_size_ratio", filter_ratio.to_owned()),
@@ -90,7 +92,7 @@ impl Database {
         let adapt = || {
             let size = self.db.property_int_value_cf(self.family(Family::Items)?, "rocksdb.live-sst-files-size");
             let table_bytes = size.map_err(|error| rocksdb_error("read the size of the items", &error))?.unwrap_or(0);
-            let spare = self.free_and_reserve_bytes().map_or(u64::MAX, |(free, reserve)| free.saturating_sub(reserve));
+            let spare = self.space.measure().map_or(u64::MAX, FreeSpace::spare_bytes);
             self.set_layout(Layout::for_size(&self.settings, table_bytes, spare))
         };
         if let Err(error) = adapt() {
@@ -102,7 +104,7 @@ impl Database {
         if *self.layout.lock() == layout {
             return Ok(());
         }
-        let options = layout.options(&self.settings);
+        let options = layout.options();
         let options: Vec<(&str, &str)> = options.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let changed = self.db.set_options_cf(self.family(Family::Items)?, &options);
         changed.map_err(|error| rocksdb_error("change RocksDB's options", &error))?;

@@ -22,8 +22,10 @@ const COMPACTION_REFILL_US: i64 = 10_000;
 /// Flushes have priority over compactions, except in one of this many intervals. This is RocksDB's default.
 const COMPACTION_FAIRNESS: i32 = 10;
 
-/// The most write buffers of one column family, including those that wait for their flush.
-pub(super) const WRITE_BUFFERS_MAX: u8 = 4;
+/// RocksDB blocks every writer at its own limits, including the async tasks that apply entries. So they are far above
+/// those of `pressure.rs`.
+const STALL_LIMITS: &str = "max_write_buffer_number=1000;level0_slowdown_writes_trigger=10000;\
+    level0_stop_writes_trigger=10000;soft_pending_compaction_bytes_limit=16T;hard_pending_compaction_bytes_limit=16T";
 
 /// The block cache and write buffer budget that all column families share.
 pub(crate) struct Budget {
@@ -46,7 +48,7 @@ impl Budget {
 }
 
 pub(crate) fn database(budget: &Budget, settings: &Settings, env: Option<&Env>) -> Options {
-    let mut options = with_env(env);
+    let mut options = with_env(super::damage::options_with_listener(), env);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
@@ -67,8 +69,7 @@ pub(crate) fn database(budget: &Budget, settings: &Settings, env: Option<&Env>) 
     options
 }
 
-fn with_env(env: Option<&Env>) -> Options {
-    let mut options = Options::default();
+fn with_env(mut options: Options, env: Option<&Env>) -> Options {
     if let Some(env) = env {
         options.set_env(env);
     }
@@ -91,7 +92,7 @@ fn file_format(family: Family, is_encrypted: bool) -> BlockBasedOptions {
 
 /// Returns the options for writing a file that will be ingested. `env` is the encrypting environment, if any.
 pub(crate) fn sorted_file(family: Family, env: Option<&Env>) -> Options {
-    let mut options = with_env(env);
+    let mut options = with_env(Options::default(), env);
     options.set_block_based_table_factory(&file_format(family, env.is_some()));
     options.set_compression_type(COMPRESSION);
     options
@@ -104,8 +105,8 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     let mut options = Options::default()
-        .get_options_from_string(FLUSH_TRIGGER)
-        .expect("RocksDB should support the flush trigger option");
+        .get_options_from_string(format!("{FLUSH_TRIGGER};{STALL_LIMITS}"))
+        .expect("RocksDB should support these options");
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(COMPRESSION);
     let layout = Layout::initial(settings);
@@ -113,7 +114,6 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
     // The write buffer manager decides when to flush. This limit only keeps one column family from using the whole
     // budget.
     options.set_write_buffer_size(layout.buffer_bytes());
-    options.set_max_write_buffer_number(i32::from(WRITE_BUFFERS_MAX));
     options.add_compact_on_deletion_collector_factory(
         2 * TOMBSTONE_COMPACTION_THRESHOLD,
         TOMBSTONE_COMPACTION_THRESHOLD,

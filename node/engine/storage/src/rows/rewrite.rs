@@ -5,7 +5,7 @@ use super::{LAST_KEY, RocksRows, error::rocksdb_error};
 use crate::error::file_error;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 use stator_encryption::{Backlog, Encryption, FileId, HEADER_BYTES, KeyId};
-use stator_environment::{DiskError, Family, KeyRange};
+use stator_environment::{DiskError, Family, Files, KeyRange, RowFiles};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -43,7 +43,7 @@ impl RocksRows {
     }
 
     /// Compacts the key range of one outdated file, and returns that file's size. Returns `None` if RocksDB uses no
-    /// outdated file. Blocks for up to several seconds.
+    /// outdated file. Blocks for up to several seconds. Fails with `Full` if the new file does not fit.
     pub fn rewrite_outdated_file(&self) -> Result<Option<u64>, DiskError> {
         let db = &self.database.db;
         let live_files = || db.live_files().map_err(|error| rocksdb_error(REWRITE, &error));
@@ -53,6 +53,7 @@ impl RocksRows {
         for LiveFile { name, column_family_name, start_key, end_key, .. } in files {
             let Some((_, bytes)) = self.outdated_file(&db.path().join(name.trim_start_matches('/')))? else { continue };
             let Some(family) = db.cf_handle(&column_family_name) else { continue };
+            let _reservation = self.database.space.reserve(bytes, 0)?;
             let mut options = CompactOptions::default();
             options.set_exclusive_manual_compaction(false);
             // Otherwise RocksDB would only move a file that overlaps no other. It skips the files that it just wrote.
@@ -96,12 +97,16 @@ impl RocksRows {
     }
 
     /// Rewrites the files of `range` without the values that were replaced or deleted up to `position`. Returns `false`
-    /// and does nothing while a view still needs them.
+    /// while a view still needs them, or a damaged file makes the compaction fail.
     pub fn erase_old_values(&self, family: Family, range: &KeyRange, position: u64) -> Result<bool, DiskError> {
         let db = &self.database.db;
         let oldest_view = db.property_int_value("rocksdb.oldest-snapshot-sequence");
         let oldest_view = oldest_view.map_err(|error| rocksdb_error(REWRITE, &error))?;
-        if oldest_view.is_some_and(|oldest| (1..position).contains(&oldest)) {
+        // The bindings do not return the result of a compaction.
+        let has_damage = || -> Result<bool, DiskError> {
+            Ok(self.database.may_have_damage() && self.database.damaged()?.iter().any(|file| file.family == family))
+        };
+        if oldest_view.is_some_and(|oldest| (1..position).contains(&oldest)) || has_damage()? {
             return Ok(false);
         }
         self.database.flush()?;
@@ -109,7 +114,7 @@ impl RocksRows {
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         db.compact_range_cf_opt(self.database.family(family)?, Some(&range.start), Some(super::end(range)), &options);
-        Ok(true)
+        Ok(!has_damage()?)
     }
 }
 

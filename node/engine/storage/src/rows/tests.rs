@@ -2,9 +2,11 @@
 //! detected.
 
 mod contract;
+mod damage;
 mod encrypted;
 mod ingestion;
 mod layouts;
+mod pressure;
 
 use super::*;
 use crate::settings::RESERVE_BYTES;
@@ -103,12 +105,12 @@ fn reads_and_scans_of_corrupted_sst_block_fail_as_damaged() {
     fs::write(&table, bytes).expect("written");
     let rows = open(directory.path());
     let reads = (1..=300_u64).map(|index| rows.get(Family::Items, &index.to_be_bytes()));
-    let damaged = reads.filter(|read| matches!(read, Err(DiskError::Damaged(_)))).count();
+    let damaged = reads.filter(|read| matches!(read, Err(DiskError::DamagedFile(_)))).count();
     assert!((1..100).contains(&damaged), "only reads of the corrupted block should fail, but {damaged} failed");
     let all = KeyRange { start: Bytes::new(), end: None };
     let view = rows.view().expect("create a view");
     let scanned = view.scan(Family::Items, &all, Direction::Forward, &mut |_, _| std::ops::ControlFlow::Continue(()));
-    assert!(matches!(scanned, Err(DiskError::Damaged(_))), "{scanned:?}");
+    assert!(matches!(scanned, Err(DiskError::DamagedFile(_))), "{scanned:?}");
 }
 
 /// In queues and tables with expiring items, a scan for the first item must not have to skip every item that was ever
@@ -240,8 +242,11 @@ fn memory_only_read_of_uncached_row_fails_instead_of_reading_disk() {
 fn background_flush_is_atomic_across_column_families() {
     let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
-    // Writes stall when all write buffers are full, so a flush is certain to finish long before this loop ends.
+    // Writes stop when all write buffers are full, so a flush is certain to finish long before this loop ends.
     let is_flushed = (1..50_000).any(|index| {
+        while !rows.write_delay().is_zero() {
+            thread::sleep(Duration::from_millis(1));
+        }
         apply(&rows, index);
         rows.get_durable(Family::Items, &1_u64.to_be_bytes()).expect("read").is_some()
     });

@@ -125,6 +125,7 @@ fn restarted_node_that_finds_no_catalog_leader_polls_other_nodes_for_the_new_cat
         let is_watch = |message: &Message| matches!(message, Message::Watch { .. } | Message::WatchChanges { .. });
         cluster.network.answer(1, move |message| is_watch(message).then_some(Answer::Catalog(None)));
         drop(cluster.launch(3).await);
+        sleep(ms(10)).await;
         wait_until("node 3 has the new catalog", || cluster.node(3).catalog() == cluster.catalog()).await;
     });
 }

@@ -199,23 +199,59 @@ fn log_write_queued_behind_a_failed_batch_also_fails() {
 }
 
 #[test]
-fn corrupt_entry_found_while_reclaiming_fails_the_log() {
+fn corrupt_entry_found_while_reclaiming_keeps_its_segment_only_until_it_is_purged() {
     let directory = directory();
     append(&open(directory.path()), QUIET, 1, 1, 500).expect("durable");
     let log = open(directory.path());
-    let (sender, failed) = channel();
-    log.on_failure(Box::new(move |failure| drop(sender.send(failure))));
     let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("open the segment");
     file.write_all_at(b"x", 300).expect("written");
-    let failure = (1..20).find_map(|index| {
+    for index in 1..20 {
         log.purge(BUSY, index - 1, Bytes::new());
-        append(&log, BUSY, index, 1, 3000).err()
-    });
-    assert!(matches!(failure, Some(DiskError::Damaged(_))), "{failure:?}");
-    assert!(matches!(failed.recv_timeout(Duration::from_secs(60)), Ok(DiskError::Damaged(_))));
-    let (sender, late_failure) = channel();
+        append(&log, BUSY, index, 1, 3000).expect("the log should stay writable");
+    }
+    assert!(log.may_have_damage());
+    log.purge(QUIET, 1, Bytes::new());
+    wait_until_repaired(&log);
+    drop(log);
+    assert_eq!(open(directory.path()).state(BUSY).last, Some(19));
+}
+
+#[test]
+fn segment_that_fails_its_verification_is_replaced_with_its_votes_and_intact_entries() {
+    let directory = directory();
+    let log = open(directory.path());
+    append(&log, BUSY, 1, 1, 500).expect("durable");
+    log.purge(BUSY, 1, Bytes::new());
+    append(&log, QUIET, 1, 2, 500).expect("durable");
+    vote(&log, QUIET, "vote").expect("durable");
+    let number = log.list().expect("listed")[0].number;
+    assert!(log.verify(number).expect("verified") && !log.may_have_damage());
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("open the segment");
+    file.write_all_at(b"x", 300).expect("written");
+    assert!(!log.verify(number).expect("verified"));
+    wait_until_repaired(&log);
+    drop(log);
+    let log = open(directory.path());
+    assert_eq!(log.read(QUIET, 1, 3, usize::MAX).expect("read"), entries(1, 2, 500));
+    assert_eq!(log.state(QUIET).vote, Some(Bytes::from_static(b"vote")));
+}
+
+fn wait_until_repaired(log: &FileLog) {
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    while log.may_have_damage() {
+        assert!(std::time::Instant::now() < deadline, "the damaged segment was not deleted in time");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn failure_hook_that_is_set_after_the_failure_runs_at_once() {
+    let directory = directory();
+    let log = open(directory.path());
+    log.shared.state.lock().failure = Some(DiskError::Full { action: "write" });
+    let (sender, failed) = channel();
     log.on_failure(Box::new(move |failure| drop(sender.send(failure))));
-    assert!(late_failure.try_recv().is_ok(), "a hook set after the failure should run immediately");
+    assert!(failed.try_recv().is_ok());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use stator_catalog::{
     archive::{BackupState, ChainState, Inventory},
     cluster::format_nodes,
 };
-use stator_cluster::{Impairment, NoMajority, Node};
+use stator_cluster::{NoMajority, Node};
 use stator_proto::admin::ArchiveLocation;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -82,7 +82,7 @@ pub(super) async fn backup_blockers(backups: &Backups) -> String {
 
 /// Returns the problems that may stall a restore: full disks, and everything that stalls a backup.
 pub(super) async fn restore_blockers(backups: &Backups) -> String {
-    let is_full = |node: &_| backups.node.impairments.of(*node).contains(&Impairment::DiskFull);
+    let is_full = |node: &_| backups.node.impairments.lacks_room(*node);
     let full: BTreeSet<_> = backups.node.alive().into_iter().filter(is_full).collect();
     let full = (!full.is_empty()).then(|| format!("the disk is nearly full on {}", format_nodes(&full)));
     let other = Some(backup_blockers(backups).await).filter(|blockers| !blockers.is_empty());

@@ -7,7 +7,7 @@ use stator_catalog::{
     loading::{self, BuildChange},
     placement::configurations,
 };
-use stator_cluster::{Impairment, Node};
+use stator_cluster::Node;
 use stator_commands::{Refusal, archive::Seal};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_mutants::{Mutant, is};
@@ -115,7 +115,7 @@ impl BlockedBuilds {
 /// because building a partition again would not help.
 pub(super) fn unusable_nodes(node: &Node) -> Vec<NodeId> {
     let alive = node.alive();
-    let has_space = |id: &NodeId| !node.impairments.of(*id).contains(&Impairment::DiskFull);
+    let has_space = |id: &NodeId| !node.impairments.lacks_room(*id);
     let with_space: BTreeSet<NodeId> = alive.iter().copied().filter(has_space).collect();
     let usable = if with_space.is_empty() { alive } else { with_space };
     node.catalog().joined_nodes().map(|node| node.id).filter(|id| !usable.contains(id)).collect()

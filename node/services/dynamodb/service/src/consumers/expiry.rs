@@ -225,6 +225,12 @@ impl Expiry {
         let environment = self.node.environment();
         loop {
             let started = environment.clock.elapsed();
+            let catalog = self.node.catalog();
+            let members = catalog.partition(replica.description().id).map(|partition| &partition.members[..]);
+            if let Some(node) = self.node.impairments.member_without_room(members.unwrap_or_default()) {
+                tracing::warn!(%node, "the backfill of an expiry index waits for disk space");
+                return Err(Refusal::DiskFull(node));
+            }
             let page = replica.ask(ReadUnindexed).await?;
             let is_last = page.backfill == Backfill::Done;
             replica.ask(IndexExpiries(*page)).await?;

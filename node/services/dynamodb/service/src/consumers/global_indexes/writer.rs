@@ -150,14 +150,24 @@ impl IndexWriter<'_> {
                 return Ok(true);
             }
             let environment = self.environment().clone();
+            let is_backfill_paused = self.session.pages_delivered() != Backfill::Done;
             // The successors of a retired partition wait until it has saved its last position.
             let interval = if self.leader.is_retired() { Duration::ZERO } else { SAVE_INTERVAL };
             let until_save = (self.saved_at + interval).saturating_sub(self.elapsed());
             tokio::select! {
                 () = self.leader.changed() => {}
+                () = environment.sleep(BACKLOG_INTERVAL), if is_backfill_paused => return Ok(true),
                 () = environment.sleep(until_save), if self.session.is_ahead() => self.save().await?,
             }
         }
+    }
+
+    /// Returns whether all nodes of the index have disk space for background work.
+    fn has_room_for_backfill(&self) -> bool {
+        let (node, catalog) = (&self.indexes.node, self.indexes.node.catalog());
+        let mut partitions = catalog.routing().partitions(self.index);
+        let full = partitions.find_map(|partition| node.impairments.member_without_room(&partition.members));
+        full.inspect(|node| tracing::warn!(%node, "an index backfill waits for disk space")).is_none()
     }
 
     /// Reads the next changes and delivers them to the index. Returns whether there are more.
@@ -165,7 +175,12 @@ impl IndexWriter<'_> {
         let (indexes, started) = (self.indexes, self.elapsed());
         let permit = if self.batch_bytes > BATCH_BYTES_MIN { indexes.large_batches.try_acquire().ok() } else { None };
         let bytes = if permit.is_some() { self.batch_bytes } else { BATCH_BYTES_MIN };
-        let feed = self.leader.ask(self.session.read(bytes)).await?;
+        let mut read = self.session.read(bytes);
+        if self.session.pages_delivered() != Backfill::Done && !self.has_room_for_backfill() {
+            // Read no page. New changes are still delivered, or the change log would fill up and stop the table.
+            read.backfill = Some(Backfill::Done);
+        }
+        let feed = self.leader.ask(read).await?;
         let rows = feed.changes.len() + feed.page.as_ref().map_or(0, |(page, _)| page.len());
         let pages_before = self.session.pages_delivered();
         let (oldest, more, key_violations) =

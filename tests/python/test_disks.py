@@ -1,0 +1,112 @@
+"""Damaged files, and flushes that hang, with RocksDB in real processes. See docs/design/disks.md."""
+
+import base64
+import os
+import subprocess
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+
+import cluster as clusters
+from cluster import wait_until
+from conftest import create_table
+from host_faults import Disk
+from test_removing import is_healthy, run
+
+pytestmark = pytest.mark.slow
+ITEMS = 30
+
+
+@pytest.fixture
+def unstarted(request, tmp_path):
+    """As many unstarted nodes as the test's parameter says. Each table has one partition."""
+    cluster = clusters.started_nodes(tmp_path, request.param, "--partitions", "1")
+    yield cluster
+    cluster.kill()
+
+
+def key(number):
+    return {"h": {"S": "h"}, "r": {"N": str(number)}}
+
+
+def put(client, table, number, kilobytes):
+    text = base64.b64encode(os.urandom(kilobytes * 750)).decode()
+    client.put_item(TableName=table, Item=key(number) | {"text": {"S": text}})
+
+
+def scan(client, table, **options):
+    pages = client.get_paginator("scan").paginate(TableName=table, **options)
+    return [item for page in pages for item in page["Items"]]
+
+
+def damage_large_table(cluster):
+    """Fills the tables `large` and `small`, and flips a bit of `large` in the first node's file that holds both."""
+    clusters.start(cluster)
+    client, first = cluster.client(), cluster.nodes[0]
+    for table, kilobytes in (("large", 30), ("small", 1)):
+        create_table(client, table)
+        for number in range(ITEMS):
+            put(client, table, number, kilobytes)
+    items = {table: scan(client, table, ConsistentRead=True) for table in ("large", "small")}
+    wait_until(lambda: is_healthy(first), description="replicas that have caught up")
+    first.stop()
+    file = max((first.data / "rows").glob("*.sst"), key=lambda path: path.stat().st_size)
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+    first.start().wait_ready()
+    return file, items
+
+
+@pytest.mark.parametrize("unstarted", [3], indirect=True)
+def test_damaged_file_is_removed_and_only_the_replica_that_needs_it_is_rebuilt(unstarted):
+    file, items = damage_large_table(unstarted)
+    client, first = unstarted.client(), unstarted.nodes[0]
+
+    def is_removed():
+        # An eventually consistent read tries the node's own replica first.
+        assert scan(client, "large") == items["large"]
+        return not file.exists()
+
+    wait_until(is_removed, 60, "the removal of the file")
+    wait_until(lambda: is_healthy(first), 60, "a rebuilt replica")
+    assert "stator_disk_damaged_replicas_discarded_total 1\n" in first.metrics()
+    assert {table: scan(client, table) for table in items} == items
+    first.stop()
+    checked = subprocess.run([first.binary, "check", first.data], capture_output=True, text=True)
+    assert checked.returncode == 0, checked
+
+
+@pytest.mark.parametrize("unstarted", [1], indirect=True)
+def test_damaged_file_on_a_single_node_fails_only_its_table_until_that_is_deleted(unstarted):
+    file, items = damage_large_table(unstarted)
+    client, (node,) = unstarted.client(attempts_max=1, seconds_max=2), unstarted.nodes
+    with pytest.raises((BotoCoreError, ClientError)):
+        scan(client, "large")
+    wait_until(lambda: "stator_disk_damaged_files 1\n" in node.metrics(), description="the report")
+    warning = "table large needs the damaged file"
+    wait_until(lambda: warning in run(node, "status", status=3), description="the warning")
+    client = unstarted.client()
+    assert scan(client, "small") == items["small"]
+    client.delete_table(TableName="large")
+    wait_until(lambda: not file.exists() and is_healthy(node), 60, "the removal of the file")
+    assert scan(client, "small") == items["small"]
+
+
+@pytest.mark.parametrize("unstarted", [1], indirect=True)
+def test_blocked_flushes_throttle_writes_but_stop_neither_reads_nor_metrics(unstarted):
+    (node,) = unstarted.nodes
+    disk = Disk(node)
+    clusters.start(unstarted)
+    client = unstarted.client(attempts_max=1)
+    create_table(client, "orders")
+    disk.block_flushes()
+    with pytest.raises(ClientError, match="ThrottlingException"):
+        for number in range(2_000):
+            put(client, "orders", number, 350)
+    wait_until(lambda: 'stator_cluster_impaired{reason="disk_slow"} 1' in node.metrics(), description="a slow disk")
+    assert "stator_storage_rows_stalled 1\n" in node.wait_ready().metrics()
+    assert "Item" in client.get_item(TableName="orders", Key=key(number - 1), ConsistentRead=True)
+    disk.heal()
+    wait_until(lambda: 'stator_cluster_impaired{reason="disk_slow"} 0' in node.metrics(), 60, "a finished flush")
+    put(unstarted.client(), "orders", number, 1)
