@@ -1,10 +1,12 @@
 """`stator regions verify`, `differences` and `resolve` with two real regions."""
 
+import itertools
 import json
 import shutil
 import subprocess
 
 import pytest
+from botocore.exceptions import ClientError
 
 import cluster as clusters
 import two_regions
@@ -59,8 +61,8 @@ def start(tmp_path):
     regions = []
 
     def start(*more_away):
-        regions.append(Region(tmp_path / "home", "us-east-1", "--partitions", "3"))
-        regions.append(Region(tmp_path / "away", "eu-west-1", "--partitions", "2", *more_away))
+        regions.append(Region(tmp_path / "home", "us-east-1", "--partitions", "2"))
+        regions.append(Region(tmp_path / "away", "eu-west-1", "--partitions", "3", *more_away))
         for region in regions:
             region.node.log.parent.mkdir()
             region.client = region.cluster.client
@@ -107,6 +109,9 @@ def test_anti_entropy_after_a_rollback_keeps_newer_versions_and_lists_items_it_c
     assert away.cluster.metric(f'stator_anti_entropy_undecided_items{{table="{TABLE}"}}') == 3
     assert away.cluster.metric("stator_anti_entropy_differences_total") == 5
 
+    with pytest.raises(ClientError, match="which the remaining regions would never get"):
+        away.client().update_table(TableName=TABLE, ReplicaUpdates=[{"Delete": {"RegionName": home.name}}])
+
     status, report = verify(home)
     assert (status, report["repaired"], report["undecided"]) == (SOME_UNDECIDED, 0, 3)
     assert stator(home, "status").returncode == clusters.DEGRADED
@@ -123,6 +128,38 @@ def test_anti_entropy_after_a_rollback_keeps_newer_versions_and_lists_items_it_c
     done = stator(home, "regions", "verify", TABLE)
     assert done.returncode == 0 and done.stdout.startswith(f"{TABLE}: no differences\n")
     assert items(home) == items(away) == {"same": "old", "updated": "new", "keep": "new", "bulk": "new"}
+
+
+@pytest.mark.slow
+def test_rolled_back_region_does_not_revive_an_item_whose_tombstone_was_dropped(start, tmp_path):
+    home, away = start()
+    home.node.stop()
+    put(away, "erased", "unsent")
+    away.node.stop()
+    shutil.copytree(away.node.data, tmp_path / "copy")
+    for region in (home, away):
+        region.node.start().wait_ready()
+    wait_until(lambda: "erased" in items(home), description="the write's delivery")
+    home.client().delete_item(TableName=TABLE, Key=key("erased"))
+
+    def has_dropped_tombstone():
+        # Only writes advance the watermarks. These keys reach all partitions.
+        for region, name in itertools.product((home, away), "abcdefghijklmnop"):
+            put(region, name, "traffic")
+        return verify(home)[1]["tombstones_dropped"]
+
+    wait_until(has_dropped_tombstone, 120, "a pass that drops the tombstone")
+    for region in (home, away):
+        region.node.stop()
+    shutil.rmtree(away.node.data)
+    (tmp_path / "copy").rename(away.node.data)
+    for region in (home, away):
+        region.node.start().wait_ready()
+    await_delivery(away)
+    assert "erased" not in items(home) and home.cluster.metric("stator_regions_replayed_writes_total") > 0
+    assert verify(home)[0] == SOME_UNDECIDED
+    listed = home.node.ask("regions", "differences", TABLE)["differences"]
+    assert [one["regions"] for one in listed if one["key"]["writer"]["S"] == "erased"] == [[away.name]]
 
 
 def test_verify_of_a_missing_table_fails_and_names_it(start):

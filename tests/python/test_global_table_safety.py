@@ -199,3 +199,34 @@ def test_change_backlog_stays_bounded_and_slow_region_catches_up(tmp_path):
         away.proxy.delay_seconds = 0
         there, key = away.client(), {"h": item["h"]}
         wait_until(lambda: there.get_item(TableName="busy", Key=key)["Item"]["number"]["N"] == "599", 120, "write 599")
+
+
+@pytest.mark.slow
+def test_new_replica_has_its_sources_partitions_and_writes_wait_at_its_stream_quota(tmp_path):
+    for name in (REGION, AWAY):
+        (tmp_path / name).mkdir()
+    home = Region(tmp_path / REGION, REGION, "--partitions", "2")
+    away = Region(tmp_path / AWAY, AWAY, "--stream-quota", "4MiB")
+    try:
+        for region in (home, away):
+            clusters.start(region.cluster)
+        home.link(away)
+        here = home.cluster.client()
+        make_table(here, "orders")
+        replicate(here, "orders")
+        partitions = away.node.ask("status", "--partitions")["partitions"]
+        assert [partition["table"] for partition in partitions].count("orders") == 2
+
+        for number in range(60):
+            here.put_item(TableName="orders", Item={"h": {"S": str(number)}, "b": {"B": os.urandom(300_000)}})
+        wait_until(lambda: "does not accept writes" in warnings(home.node), 90, "the warning about the replica")
+        assert "quota" in warnings(home.node)
+
+        away.node.stop()
+        away.node.arguments[away.node.arguments.index("4MiB")] = "1GiB"
+        away.node.start().wait_ready()
+        there = away.cluster.client()
+        wait_until(lambda: all(has(there, "orders", str(number)) for number in range(60)), 60, "the waiting writes")
+    finally:
+        for region in (home, away):
+            region.cluster.kill()

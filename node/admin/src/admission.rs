@@ -136,6 +136,7 @@ async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Resu
         version: request.version,
         format: request.format,
         encryption: DiskEncryption::new(request.has_master_key, request.has_encrypted_disks),
+        ..NodeInfo::default()
     };
     let change = match is_accelerator {
         false => Change::AddNode { node: start, token: Some(token) },

@@ -154,6 +154,7 @@ impl MembershipState {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             format: node_settings.format,
             encryption: DiskEncryption::new(encryption.master.is_some(), encryption.has_encrypted_disks),
+            table_units_max: node_settings.tables.units_max,
         }
     }
 

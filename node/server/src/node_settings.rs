@@ -71,6 +71,7 @@ pub struct ClientSettings {
 pub struct TableSettings {
     pub partitions: Option<u64>,
     pub tables_max: Option<u64>,
+    pub units_max: Option<u64>,
     pub throttling: stator_replica::Throttling,
     pub stream_quota: Option<Size>,
     pub ttl_changes: TtlChanges,

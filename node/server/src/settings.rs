@@ -276,6 +276,11 @@ pub struct Capacity {
     /// nodes
     #[arg(long, env = "STATOR_THROTTLING", default_value = "count", help_heading = "Capacity")]
     pub throttling: Throttling,
+    /// Maximum read or write capacity of a table or index; the highest value of any node applies [default: 40000 as in
+    /// DynamoDB]
+    #[arg(long, env = "STATOR_TABLE_CAPACITY_MAX", value_name = "UNITS", help_heading = "Capacity")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    pub table_capacity_max: Option<u64>,
     /// Disk space for the stream records on this node, at which the tables with the largest streams are throttled
     /// [default: half of the disk]
     #[arg(long, env = "STATOR_STREAM_QUOTA", value_name = "SIZE", help_heading = "Capacity")]

@@ -75,6 +75,7 @@ pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
         tables: TableSettings {
             partitions: None,
             tables_max: None,
+            units_max: settings.capacity.table_capacity_max,
             throttling: settings.capacity.throttling.into(),
             stream_quota: settings.capacity.stream_quota,
             ttl_changes: settings.expiry.ttl_changes,

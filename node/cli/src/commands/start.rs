@@ -50,7 +50,6 @@ fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<No
     let join_secret = secret::read(settings.cluster.join_secret_file.as_deref(), "STATOR_JOIN_SECRET")?;
     let join_secret = join_secret.map(|text| text.parse()).transpose()?;
     let join = settings.cluster.join.map(|address| JoinSettings { address, secret: join_secret });
-    let memory = settings.memory.unwrap_or_else(memory_default);
     let stores = ObjectStores::new(&settings.archive, &settings.data, ARCHIVE_INTERVAL)?;
     Ok(NodeSettings {
         data: settings.data,
@@ -86,13 +85,14 @@ fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<No
         format: settings.cluster.format,
         arn: settings.arn,
         audit: settings.audit,
-        memory,
+        memory: settings.memory.unwrap_or_else(memory_default),
         storage: (&settings.storage).into(),
         encryption,
         background_rate: settings.cluster.background_rate,
         tables: TableSettings {
             partitions: settings.partitions,
             tables_max: settings.tables_max,
+            units_max: settings.capacity.table_capacity_max,
             throttling: settings.capacity.throttling.into(),
             stream_quota: settings.capacity.stream_quota,
             ttl_changes: settings.expiry.ttl_changes,

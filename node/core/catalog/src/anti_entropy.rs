@@ -332,34 +332,53 @@ pub fn is_replicated(catalog: &Catalog, table: TableId) -> bool {
     global.is_some_and(|(own, global)| global.partners(own).next().is_some())
 }
 
-/// Refuses to remove the replica in region `leaving` while some items differ between regions and the operator has not
-/// yet decided whether to keep them. After a removal, the remaining regions copy all their items to each other, so all
-/// those items would be kept without a decision.
+/// Returns the regions whose replicas remain if the one in `leaving` is removed.
+fn staying(catalog: &Catalog, table: TableId, leaving: RegionId) -> Vec<RegionId> {
+    let others = catalog.regions().table(table).into_iter().flat_map(|global| global.others(leaving));
+    let staying = others.filter(|(_, other)| matches!(other.status, ReplicaStatus::Creating | ReplicaStatus::Active));
+    staying.map(|(region, _)| region).collect()
+}
+
+/// Returns whether the replica in `leaving` may have an undecided item that none of the remaining replicas has. That is
+/// assumed for the items that were counted but not listed.
+pub(crate) fn has_only_copy(catalog: &Catalog, table: TableId, leaving: RegionId) -> bool {
+    let Some(passes) = catalog.anti_entropy.tables.get(&table) else { return false };
+    let (staying, listed) = (staying(catalog, table, leaving), passes.undecided());
+    let is_only_there = |item: &&UndecidedItem| {
+        let is_elsewhere = !item.contents_differ && item.holders.iter().any(|holder| staying.contains(holder));
+        item.holders.contains(&leaving) && !is_elsewhere
+    };
+    !staying.is_empty() && (passes.undecided_count() > listed.len() as u64 || listed.values().any(is_only_there))
+}
+
+/// Refuses to remove the replica in region `leaving` if that would keep or drop undecided items. Those that only
+/// this replica has would be lost. The others would be kept, because the remaining regions copy all their items to each
+/// other.
 pub(crate) fn check_replica_removal(
     catalog: &Catalog,
     table: TableId,
     leaving: RegionId,
 ) -> Result<(), CatalogRefusal> {
-    let (Some(passes), Some(global), Some(description)) =
-        (catalog.anti_entropy.tables.get(&table), catalog.regions().table(table), catalog.table_by_id(table))
+    let (Some(passes), Some(description)) = (catalog.anti_entropy.tables.get(&table), catalog.table_by_id(table))
     else {
         return Ok(());
     };
-    let staying = global.replicas.iter().filter(|(region, replica)| {
-        **region != leaving && matches!(replica.status, ReplicaStatus::Creating | ReplicaStatus::Active)
-    });
-    let only_there = passes.undecided().into_values().filter(|item| item.holders == [leaving]).count() as u64;
-    // Allow the removal if the anti-entropy pass is failing. Resolving differences needs all regions, so a dead region
-    // could otherwise never be removed.
+    // Resolving needs all regions, so a dead region's replica could never be removed if a failing pass were no excuse.
+    // A region that is alive keeps the only copy of an item, whichever region asks for the removal.
     let is_stalled = passes.running.as_ref().is_some_and(|pass| pass.problem.is_some());
-    if only_there == passes.undecided_count() || staying.count() < 2 || is_stalled {
+    let is_own = catalog.regions().own() == Some(leaving);
+    let consequence = if has_only_copy(catalog, table, leaving) && (is_own || !is_stalled) {
+        "the remaining regions would never get if this replica left now"
+    } else if passes.undecided_count() > 0 && staying(catalog, table, leaving).len() >= 2 && !is_stalled {
+        "would be copied to all remaining regions if a replica left now"
+    } else {
         return Ok(());
-    }
+    };
     let name = &description.name;
     Err(CatalogRefusal::Invalid(format!(
-        "The table has undecided items, which would be copied to all remaining regions if a replica left now. List \
-         them with `stator regions differences {name}` and resolve them first. If a region is gone for good, run \
-         `stator regions verify {name}`, and retry when it has failed."
+        "The table has undecided items, which {consequence}. List them with `stator regions differences {name}`, and \
+         keep or delete them with `stator regions resolve`. If a region is gone for good, run `stator regions verify \
+         {name}`, and delete that region's replica when the command has failed."
     )))
 }
 

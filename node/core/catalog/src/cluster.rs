@@ -40,6 +40,8 @@ pub struct NodeInfo {
     pub format: u32,
     /// How the node protects its data directory.
     pub encryption: crate::encryption::DiskEncryption,
+    /// The node's setting of [`table_units_max`](crate::table_units_max), if it has one.
+    pub table_units_max: Option<u64>,
 }
 
 /// Whether a node is a member of the cluster. The catalog does not track whether the node is running.

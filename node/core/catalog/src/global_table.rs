@@ -10,7 +10,10 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use settings::{ReplicaSettings, SettingName, SettingValue, SharedSettings};
 use stator_item::{NodeId, RegionId, TableId};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// A change to the catalog's metadata of a global table.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -33,6 +36,9 @@ pub enum GlobalTableChange {
         /// is the local description instead.
         #[serde(with = "stator_format::versioned")]
         description: Box<TableDescription>,
+        /// The number of partitions of the table and of each global index, by their ids in `description`. A new replica
+        /// gets at least as many, because it takes the same writes.
+        source_partitions: BTreeMap<TableId, u64>,
         /// The configured initial number of partitions if the table is created, as in CreateTable.
         partitions: Option<u64>,
         /// Unresponsive nodes to avoid if the table is created.

@@ -75,6 +75,7 @@ pub use scaling::{
 pub use secret::Secret;
 pub use stator_descriptions::job::{JobId, JobIdError};
 pub use stator_descriptions::{ON_DEMAND_WARM, mapping, partition, scaling, secret, table};
+pub use step::table_units_max;
 pub use system_table::SystemTable;
 pub use table::{
     Billing, CapacityKind, ContributorInsights, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus,
@@ -103,8 +104,7 @@ pub const JOIN_TOKENS_MAX: usize = 1_000;
 pub const ACCESS_KEYS_MAX: usize = 5_000;
 /// Maximum number of partitions of a new table.
 pub const TABLE_PARTITIONS_MAX: u64 = 1_024;
-/// Maximum read units, and maximum write units, per second of one table (DynamoDB's default quota, see
-/// `DescribeLimits`).
+/// The default of [`table_units_max`] (DynamoDB's default quota, see `DescribeLimits`).
 pub const TABLE_UNITS_MAX: u64 = 40_000;
 /// Maximum number of global secondary indexes per table (DynamoDB's default quota).
 pub const GLOBAL_INDEXES_MAX: usize = 20;

@@ -23,6 +23,7 @@ use crate::{
     AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp, deleted_secrets::SecretHolders,
     section::has_access_key,
 };
+pub use capacity::table_units_max;
 pub(crate) use tables::begin_deletion;
 
 /// Maximum number of `Change::Once` outcomes kept to deduplicate retries. The limit exceeds the number of catalog

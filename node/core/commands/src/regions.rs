@@ -126,6 +126,9 @@ pub struct MergeReply {
     pub busy: Vec<u32>,
     /// The incoming writes that lost to a concurrent local write.
     pub conflicts: Vec<Conflict>,
+    /// The number of items that were ignored because they had arrived before and have been deleted since. Their sender
+    /// was probably rolled back.
+    pub replayed: u64,
 }
 
 /// An incoming write that lost to a concurrent local write of the same item. This can be a false positive if a message

@@ -10,8 +10,9 @@ use distribution::Distribution;
 use parking_lot::Mutex;
 use stator_capacity::insights::AccessedKey;
 use stator_catalog::{CapacityKind, TokenRange};
-use stator_commands::{Command, capacity::Units};
-use stator_item::{KeyPart, Token, key::row_key_token};
+use stator_commands::{Command, Reply, capacity::Units};
+use stator_item::{Key, KeyPart, Token, key::row_key_token};
+use stator_rows::expiry::item_of;
 use std::{
     collections::VecDeque,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -99,14 +100,34 @@ impl LoadCounter {
         }
     }
 
-    /// Counts the entries that a table's partition has sent to this partition of a global index.
-    pub fn count_index_writes<'a>(&self, row_keys: impl Iterator<Item = &'a [u8]>) {
-        for row_key in row_keys.filter(|_| add(&self.writes, 1).is_some()) {
-            if let Ok((_, token)) = row_key_token(row_key) {
-                let mut samples = self.samples.lock();
-                samples.distribution.add(Some(token), WRITE_WEIGHT);
-                samples.add(token, Vec::new());
+    /// Counts the writes of a command that no client has sent, and that therefore consumes no capacity.
+    pub fn count_background(&self, command: &Command, reply: &Reply) {
+        let token = |row_key: &[u8]| Some((row_key_token(row_key).ok()?.1, Vec::new()));
+        let item = |key: &Key, bytes: usize| self.count_write(bytes, || Some((key.token(), vec![key.hash.clone()])));
+        match (command, reply) {
+            (Command::Deliver(delivery), _) => {
+                delivery.changes.iter().for_each(|row| self.count_write(0, || token(&row.key)));
             }
+            (Command::Merge(merge), Reply::Merged(merged)) => {
+                let done = (0..).zip(&merge.items).filter(|(index, _)| merged.busy.binary_search(index).is_err());
+                done.for_each(|(_, write)| item(&write.key, write.item.as_ref().map_or(0, |item| item.len())));
+            }
+            (Command::Repair(repair), _) => repair.items.iter().for_each(|repair| item(&repair.key, 0)),
+            (Command::Expire(expire), Reply::Expired(count)) => {
+                let due = expire.due.iter().take(usize::try_from(*count).unwrap_or(usize::MAX));
+                due.for_each(|due| self.count_write(0, || token(&item_of(due)?.1)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Counts a write of `bytes`. `sample` returns its token and partition key, and is called only if they are needed.
+    fn count_write(&self, bytes: usize, sample: impl FnOnce() -> Option<(Token, Vec<KeyPart>)>) {
+        let amount = (bytes as u64).div_ceil(WRITE_UNITS_PER_REQUEST * 1_024).max(1);
+        if let Some((token, key)) = add(&self.writes, amount).and_then(|_| sample()) {
+            let mut samples = self.samples.lock();
+            samples.distribution.add(Some(token), amount * WRITE_WEIGHT);
+            samples.add(token, key);
         }
     }
 
@@ -152,6 +173,9 @@ fn add(counter: &AtomicU64, amount: u64) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_changelog::ChangedBy;
+    use stator_commands::regions::{ItemVersion, Merge, MergeReply};
+    use stator_item::Timestamp;
 
     #[test]
     fn sampling_is_even_for_a_client_that_cycles_through_its_keys() {
@@ -161,6 +185,23 @@ mod tests {
             sampled[number % 16] += add(&counter, 1).map_or(0, |_| 1);
         }
         assert!(sampled.iter().all(|count| (16..=24).contains(count)), "{sampled:?}");
+    }
+
+    #[test]
+    fn replicated_writes_count_as_load_by_their_size_unless_they_are_busy() {
+        let (counter, hash) = (LoadCounter::default(), KeyPart::String("hot".to_owned()));
+        let write = |bytes: Option<usize>| ItemVersion {
+            key: Key { hash: hash.clone(), range: None },
+            version: Timestamp::MIN,
+            item: bytes.map(|bytes| vec![0; bytes].into()),
+            by: ChangedBy::Client,
+        };
+        let merge = Merge { items: [None, Some(4_096), Some(4_097), Some(9)].map(write).to_vec() }.into();
+        for _ in 0..100 {
+            counter.count_background(&merge, &Reply::Merged(MergeReply { busy: vec![3], ..MergeReply::default() }));
+        }
+        let load = counter.take();
+        assert_eq!((load.writes, load.samples[0], load.frequent_key), (400, Token::of(&hash), vec![hash]));
     }
 
     #[test]

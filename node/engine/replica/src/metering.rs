@@ -325,10 +325,10 @@ impl Metering {
                 self.consume(CapacityKind::Write, &cost, table, now);
             }
         }
-        if let Command::Deliver(delivery) = &*request.command {
-            self.load.count_index_writes(delivery.changes.iter().map(|row| &row.key[..]));
-        }
-        let Some(kind) = request.command.capacity_kind() else { return Ok(()) };
+        let Some(kind) = request.command.capacity_kind() else {
+            outcome.iter().for_each(|reply| self.load.count_background(&request.command, reply));
+            return Ok(());
+        };
         let cost = Cost::of(&request.command, outcome, request.consistency == Consistency::Strong);
         self.load.count(&request.command, kind, cost.own);
         if let Some(table) = table {

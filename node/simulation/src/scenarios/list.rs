@@ -144,6 +144,9 @@ scenarios! {
     REGION_SPLIT_COPY = "region-split-copy", crate::regions::faults::splits::during_copy;
     /// A partition splits while it cannot send. A region then leaves, and one of its last writes is already outdated.
     REGION_SPLIT_FORWARD = "region-split-forward", crate::regions::faults::splits::outdated_forward;
+    /// A region sends old writes again, as after a rollback. The receivers have dropped the items' tombstones, and have
+    /// split and restarted since.
+    REGION_REPLAYS = "region-replays", crate::regions::faults::splits::replayed_writes;
     /// A leader shuts down gracefully just after all other nodes have started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a quiescent Raft group transfers its leadership, and the successor's vote requests are lost.

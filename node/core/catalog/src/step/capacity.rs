@@ -29,11 +29,19 @@ pub(super) enum Resource<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quotas<'a> {
     region: &'a str,
+    table_units_max: u64,
+}
+
+/// Returns the maximum read units, and the maximum write units, per second of one table or index. This is the highest
+/// setting of any node, so that all nodes agree while they are restarted with a new one.
+pub fn table_units_max(catalog: &Catalog) -> u64 {
+    catalog.joined_nodes().filter_map(|node| node.info.table_units_max).max().unwrap_or(TABLE_UNITS_MAX)
 }
 
 impl Catalog {
     pub(super) fn quotas(&self) -> Quotas<'_> {
-        Quotas { region: self.identity.as_ref().map_or("", |identity| identity.region.as_str()) }
+        let region = self.identity.as_ref().map_or("", |identity| identity.region.as_str());
+        Quotas { region, table_units_max: table_units_max(self) }
     }
 }
 
@@ -46,7 +54,7 @@ impl Quotas<'_> {
 
     pub fn check_provisioned(&self, resource: Resource<'_>, throughput: Throughput) -> Result<(), CatalogRefusal> {
         let capacities = [("ReadCapacityUnits", throughput.read_units), ("WriteCapacityUnits", throughput.write_units)];
-        let Some((name, units)) = capacities.into_iter().find(|(_, units)| *units > TABLE_UNITS_MAX) else {
+        let Some((name, units)) = capacities.into_iter().find(|(_, units)| *units > self.table_units_max) else {
             return Ok(());
         };
         if units > UNITS_MAX {
@@ -59,9 +67,9 @@ impl Quotas<'_> {
         };
         Err(CatalogRefusal::LimitExceeded(format!(
             "The requested {name}{of}, {units}, is above the per {per} maximum for the account in {}. Per {per} \
-             maximum: {TABLE_UNITS_MAX}. Refer to the Amazon DynamoDB Developer Guide for current limits and how to \
+             maximum: {}. Refer to the Amazon DynamoDB Developer Guide for current limits and how to \
              request higher limits.",
-            self.region
+            self.region, self.table_units_max
         )))
     }
 
@@ -82,7 +90,7 @@ impl Quotas<'_> {
     ) -> Result<(), CatalogRefusal> {
         let units = [throughput.read_units, throughput.write_units];
         let quotas = ["TableMaxReadCapacityUnits", "TableMaxWriteCapacityUnits"];
-        let exceeded = names.into_iter().zip(quotas).zip(units).find(|(_, units)| *units > TABLE_UNITS_MAX);
+        let exceeded = names.into_iter().zip(quotas).zip(units).find(|(_, units)| *units > self.table_units_max);
         let Some(((name, quota), _)) = exceeded else { return Ok(()) };
         let of = match resource {
             Resource::Table => "table".to_owned(),

@@ -30,13 +30,16 @@ pub(super) fn change(catalog: &mut Catalog, change: GlobalTableChange, at: &Stam
         GlobalTableChange::UpdateReplicas { table, update, group } => {
             update_replicas(catalog, &table, update, group, at)
         }
-        GlobalTableChange::MergeReplicas { known, description, partitions, avoid } => {
+        GlobalTableChange::MergeReplicas { known, description, source_partitions, partitions, avoid } => {
             if !needs_merge(catalog, &known) {
                 return Ok(Outcome::Unchanged);
             }
             match table_of(catalog, known.group).map(|(table, _)| table) {
                 Some(table) => Ok(remote_updates::merge(catalog, table, &known, &description, at)),
-                None => Ok(remote_updates::create_local_replica(catalog, known, *description, (partitions, avoid), at)),
+                None => {
+                    let source = (&*description, &source_partitions);
+                    Ok(remote_updates::create_local_replica(catalog, known, source, (partitions, avoid), at))
+                }
             }
         }
         GlobalTableChange::Leave { table } => Ok(match catalog.table_by_id(table).cloned() {

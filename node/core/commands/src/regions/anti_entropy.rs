@@ -216,6 +216,9 @@ pub struct RepairReply {
 pub struct DropVerifiedTombstones {
     /// The tombstones to drop. Each is dropped only if its version is unchanged.
     pub tombstones: Vec<Tombstone>,
+    /// The version of the table's list of replicas when the range was compared. Nothing is dropped if the partition has
+    /// a newer list, because the last writes of a region that has left since may still be on their way.
+    pub replicas_version: u64,
 }
 
 impl_ask!(AdvanceVersionFloor, Floor(u64));

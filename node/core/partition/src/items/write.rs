@@ -57,8 +57,8 @@ pub(crate) struct Target<'a> {
     /// The version of the new item.
     pub version: Timestamp,
     pub options: &'a WriteOptions,
-    /// Whether a transaction or another region has already accepted the write. If so, the limits on item collection
-    /// size and change log size are not enforced.
+    /// Whether a transaction or another region has already accepted the write. If so, the limit on item collection
+    /// size is not enforced. A caller that can make the write wait checks the change log's limits itself.
     pub is_accepted: bool,
 }
 
@@ -237,8 +237,7 @@ impl Images {
         let record = consumers.exist().then(|| self.change_record((table, key), version, options.by)).flatten();
         effects.change = record.map(|record| consumers.reduce(record)).transpose()?;
         // The check of the change log's size limit ignores writes that are not applied yet, and those that a
-        // transaction or another region has already accepted. This is safe because they add only a bounded number of
-        // bytes.
+        // transaction has already prepared. This is safe because they add only a bounded number of bytes.
         if !is_accepted && effects.change.is_some() {
             reader.check_change_log_quota()?;
         }

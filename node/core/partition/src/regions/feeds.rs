@@ -8,7 +8,7 @@ mod resize;
 use super::{
     fence::FINAL_VERSION,
     nothing_copied,
-    watermarks::{self, Watermarks},
+    watermarks::{self, RangeTimes, Watermarks},
 };
 use crate::{
     change_log::changes_after,
@@ -29,7 +29,7 @@ use stator_commands::{
     resize::Drain,
 };
 use stator_format::first_version;
-use stator_item::{IndexNumber, RegionId};
+use stator_item::{IndexNumber, RegionId, Timestamp, Token};
 use stator_rows::{ReadError, ReadRows, items::TOMBSTONES, tombstones};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -63,6 +63,8 @@ struct RegionsState {
     own: RegionId,
     sent: BTreeMap<RegionId, RegionCursor>,
     watermarks: Watermarks,
+    /// The times before which tombstones may have been dropped.
+    dropped: RangeTimes,
     /// Lower bound on the version time of future local writes, in milliseconds since 1970.
     floor_ms: u64,
     /// Whether client writes are refused. See [`FenceWrites`](stator_commands::regions::FenceWrites).
@@ -87,6 +89,8 @@ pub enum RegionsChange {
     Fence,
     /// Refuses client writes permanently.
     FencePermanently,
+    /// Records that tombstones with versions before this time were dropped, in milliseconds since 1970.
+    RecordDropped(u64),
 }
 
 first_version!(1, RegionsState => "regions of a partition", RegionsChange => "change of a partition's regions");
@@ -97,6 +101,19 @@ impl EvalReader<'_> {
         let in_flight = self.in_flight().regions.version.inspect(|(_, entry)| self.depend_on(*entry));
         let applied = self.state().parts.regions.0.as_ref().map(|regions| regions.version);
         in_flight.map(|(version, _)| version).or(applied)
+    }
+
+    /// Returns whether a write with this version has arrived before, and a dropped tombstone may have replaced it.
+    ///
+    /// The time of the dropped tombstones is not enough to tell: a replica that was created later may have a slow
+    /// clock. So the watermark of the write's region must be past the write too, unless that region has left.
+    pub(super) fn is_replayed(&self, token: Token, version: Timestamp) -> bool {
+        let Some(regions) = &self.state().parts.regions.0 else { return false };
+        // This holds whether or not the drop that is in flight is committed, so the reply need not wait for it.
+        let dropped_ms = watermarks::time_at(&regions.dropped, token).max(self.in_flight().regions.dropped_ms);
+        let writer = RegionId(version.node);
+        let received_ms = || regions.watermarks.get(&writer).map_or(0, |times| watermarks::time_at(times, token));
+        version.wall_ms < dropped_ms && (!regions.sent.contains_key(&writer) || version.wall_ms < received_ms())
     }
 
     /// Returns whether client writes are currently refused.
@@ -217,6 +234,7 @@ impl Regions {
             own: RegionId(0),
             sent: BTreeMap::new(),
             watermarks: Watermarks::default(),
+            dropped: RangeTimes::new(),
             floor_ms: 0,
             is_fenced: false,
         });
@@ -225,7 +243,8 @@ impl Regions {
 
     fn replicate(&mut self, Replicate { version, region, to, lost }: Replicate, at: &mut ApplyContext<'_>) {
         let known = self.0.as_deref().cloned();
-        let (known, mut watermarks) = known.map(|regions| (regions.sent, regions.watermarks)).unwrap_or_default();
+        let (known, mut watermarks, dropped) =
+            known.map(|regions| (regions.sent, regions.watermarks, regions.dropped)).unwrap_or_default();
         let initial = || RegionCursor {
             cursor: at.progress.last_change,
             watermark_ms: 0,
@@ -249,7 +268,7 @@ impl Regions {
             (*region, sent)
         });
         let (sent, floor_ms) = (sent.collect(), self.floor_ms());
-        let regions = RegionsState { version, own: region, sent, watermarks, floor_ms, is_fenced: false };
+        let regions = RegionsState { version, own: region, sent, watermarks, dropped, floor_ms, is_fenced: false };
         if regions.sent.is_empty() && !known.is_empty() {
             at.delete_items(tombstones::bounds(at.progress.table, at.progress.tokens));
         }
@@ -286,6 +305,7 @@ pub struct RegionsInFlight {
     version: Option<(u64, EntryNumber)>,
     is_fenced: Option<(bool, EntryNumber)>,
     pub(super) floor_ms: u64,
+    dropped_ms: u64,
 }
 
 impl RegionsInFlight {
@@ -310,6 +330,9 @@ impl parts::InFlight<RegionsChange> for RegionsInFlight {
         }
         if let RegionsChange::AdvanceVersionFloor(floor_ms) = change {
             self.floor_ms = self.floor_ms.max(*floor_ms);
+        }
+        if let RegionsChange::RecordDropped(dropped_ms) = change {
+            self.dropped_ms = self.dropped_ms.max(*dropped_ms);
         }
     }
 
@@ -358,6 +381,11 @@ impl Part for Regions {
             RegionsChange::RecordWatermark(watermark) => {
                 let Some(mut regions) = self.0.as_deref().cloned() else { return };
                 watermarks::record(&mut regions.watermarks, watermark);
+                self.put(regions, at);
+            }
+            RegionsChange::RecordDropped(up_to_ms) => {
+                let Some(mut regions) = self.0.as_deref().cloned() else { return };
+                watermarks::raise(&mut regions.dropped, at.progress.tokens, up_to_ms);
                 self.put(regions, at);
             }
         }

@@ -59,6 +59,12 @@ fn merge(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, merge: &Merge) -> R
             }
             continue;
         }
+        // Ignore an old delete too. Anti-entropy would replace its tombstone with the rolled-back region's later item.
+        if old.is_none() && reader.is_replayed(incoming.key.token(), incoming.version) {
+            merged.replayed += u64::from(incoming.item.is_some());
+            continue;
+        }
+        reader.check_change_log_quota()?;
         let new = incoming.item.clone().map(Image::of_encoded).transpose()?;
         let options = &WriteOptions { by: incoming.by, ..WriteOptions::default() };
         let version =

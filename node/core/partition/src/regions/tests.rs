@@ -2,6 +2,7 @@
 
 mod deletes;
 mod helpers;
+mod replays;
 mod resizes;
 mod sending;
 mod states;
@@ -12,6 +13,7 @@ use crate::{
     test_helpers::*,
     testing::{Leader, STREAM, TABLE, command, show_item, table},
 };
+use helpers::drop_command;
 use proptest::prelude::*;
 use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus, TokenRange};
 use stator_changelog::ChangeKind;
@@ -86,9 +88,7 @@ impl Fixture {
     /// Drops the tombstones that a region no longer needs.
     fn drop_tombstones(&mut self, region: usize) {
         let tombstones = tombstones_of(&self.0[region]);
-        self.0[region]
-            .write(&DropVerifiedTombstones { tombstones }.into())
-            .expect("dropping the tombstones should succeed");
+        self.0[region].write(&drop_command(tombstones).into()).expect("dropping the tombstones should succeed");
     }
 
     /// Replicates batches from one region to another until none is left. Returns the number of items sent.
@@ -492,14 +492,4 @@ fn new_write_is_never_timestamped_before_a_time_already_reported_as_replicated()
     fixture.send_all(0, 1);
     assert_eq!(fixture.feed(0, 1).watermark_ms, Some(9_000));
     assert!(fixture.rows(0).iter().all(|(_, version, _)| version.wall_ms == 9_000));
-}
-
-#[test]
-fn replicated_write_that_arrives_twice_has_no_second_effect() {
-    let mut fixture = Fixture::of(&table(false, true));
-    fixture.exchange_all();
-    fixture.write(0, "put a=1 x=1");
-    let again = Merge { items: fixture.feed(0, 1).items };
-    fixture.send_all(0, 1);
-    assert_eq!(fixture.0[1].evaluate(&again.into()).effects, None);
 }

@@ -1,5 +1,6 @@
 //! Tombstones are dropped based on watermarks rather than age: only when every other region has received the tombstone
-//! and has sent all of its own older writes. After that, no write can arrive that the tombstone would need to reject.
+//! and has sent all of its own older writes. A region that is rolled back sends such writes again. So a partition
+//! records up to which time it has dropped tombstones, and ignores older writes of items that it does not have.
 
 use super::feeds::{RegionCursor, RegionsChange};
 use crate::{
@@ -25,9 +26,10 @@ use std::collections::BTreeMap;
 /// that region may partition the table differently and split its partitions.
 const RANGES_MAX: usize = 4_096;
 
-/// For each other region and range of partition key hashes, the time before which all its writes have been received, in
-/// milliseconds since 1970.
-pub(super) type Watermarks = BTreeMap<RegionId, Vec<(TokenRange, u64)>>;
+/// Times in milliseconds since 1970, by range of partition key hashes. Where ranges overlap, the latest time applies.
+pub(super) type RangeTimes = Vec<(TokenRange, u64)>;
+/// For each other region, the times before which all its writes have been received.
+pub(super) type Watermarks = BTreeMap<RegionId, RangeTimes>;
 
 impl Write for Watermark {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
@@ -41,12 +43,23 @@ impl Write for Watermark {
 /// Records the time before which all of a region's writes to a key range have been received (its watermark). Replaces
 /// the earlier watermarks that the new one covers.
 pub(super) fn record(watermarks: &mut Watermarks, Watermark { region, tokens, up_to_ms }: Watermark) {
-    let of_region = watermarks.entry(region).or_default();
-    let is_covered = |range: &TokenRange, ms: u64| tokens.intersection(range) == Some(*range) && ms <= up_to_ms;
-    of_region.retain(|(range, ms)| !is_covered(range, *ms));
-    if of_region.len() < RANGES_MAX {
-        of_region.push((tokens, up_to_ms));
+    raise(watermarks.entry(region).or_default(), tokens, up_to_ms);
+}
+
+/// Raises the time of `tokens` to at least `up_to_ms`.
+pub(super) fn raise(times: &mut RangeTimes, tokens: TokenRange, up_to_ms: u64) {
+    if times.iter().any(|(range, ms)| tokens.intersection(range) == Some(tokens) && *ms >= up_to_ms) {
+        return;
     }
+    times.retain(|(range, ms)| tokens.intersection(range) != Some(*range) || *ms > up_to_ms);
+    if times.len() < RANGES_MAX {
+        times.push((tokens, up_to_ms));
+    }
+}
+
+/// Returns the time of `token`, or 0 if it has none.
+pub(super) fn time_at(times: &[(TokenRange, u64)], token: Token) -> u64 {
+    times.iter().filter(|(range, _)| range.contains(token)).map(|(_, ms)| *ms).max().unwrap_or(0)
 }
 
 /// Returns the time before which all of a region's writes to the key range `tokens` have been received, or 0 if that is
@@ -59,11 +72,7 @@ fn received_up_to_ms(of_region: &[(TokenRange, u64)], tokens: TokenRange) -> u64
     }
     // It is enough to check the replication progress at the key hashes in `starts`, because no range begins or ends
     // between them.
-    let watermark_at = |start: &Token| {
-        let there = of_region.iter().filter(|(range, _)| range.contains(*start));
-        there.map(|(_, ms)| *ms).max().unwrap_or(0)
-    };
-    starts.iter().map(watermark_at).min().unwrap_or(0)
+    starts.iter().map(|start| time_at(of_region, *start)).min().unwrap_or(0)
 }
 
 /// Returns a cutoff time in milliseconds since 1970. Tombstones whose version is older than that are no longer needed.
@@ -93,8 +102,9 @@ impl Write for DropVerifiedTombstones {
         }
         let state = reader.state();
         let tokens = state.tokens();
-        let needed_from_ms = state.parts.regions.needed_from_ms(tokens);
-        let mut effects = Effects::default();
+        let is_current = reader.replicas_version() <= Some(self.replicas_version);
+        let needed_from_ms = if is_current { state.parts.regions.needed_from_ms(tokens) } else { 0 };
+        let (mut effects, mut dropped_up_to_ms) = (Effects::default(), 0);
         // The partition that listed the tombstones may have been split since, so some may belong to a sibling.
         let is_own = |row_key: &[u8]| key::row_key_token(row_key).is_ok_and(|(_, token)| tokens.contains(token));
         for Tombstone { row_key, version } in &self.tombstones {
@@ -105,8 +115,10 @@ impl Write for DropVerifiedTombstones {
             let Some(stored) = reader.row(row_key)? else { continue };
             if tombstones::version(&stored)? == *version {
                 effects.rows.push(RowWrite { key: row_key.clone(), value: None });
+                dropped_up_to_ms = dropped_up_to_ms.max(version.wall_ms + 1);
             }
         }
+        effects.parts.push(PartChange::Regions(RegionsChange::RecordDropped(dropped_up_to_ms)));
         let dropped = effects.rows.len() as u64;
         Ok(((dropped > 0).then_some(effects), ctx.timestamp, Ok(Reply::TombstonesDropped(dropped))))
     }

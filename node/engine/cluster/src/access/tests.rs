@@ -34,6 +34,7 @@ fn node_adds_its_default_table_settings_and_a_list_of_dead_nodes_to_catalog_chan
                 Change::GlobalTable(Box::new(GlobalTableChange::MergeReplicas {
                     known,
                     description,
+                    source_partitions: Default::default(),
                     partitions,
                     avoid: avoid(),
                 })),

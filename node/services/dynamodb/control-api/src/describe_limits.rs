@@ -2,13 +2,13 @@
 
 use stator_aws::reader::{self, Structure};
 use stator_aws::render::{self, Object};
-use stator_catalog::TABLE_UNITS_MAX;
 use stator_dynamodb_api::ApiError;
 
 static INPUT: Structure = Structure { name: "DescribeLimitsInput", members: &[] };
 
-/// DynamoDB's default capacity quota per account. Stator reports it but does not enforce it.
-const ACCOUNT_UNITS_MAX: u64 = 80_000;
+/// The ratio of DynamoDB's default capacity quotas per account and per table. Stator reports the account's quota but
+/// does not enforce it.
+const ACCOUNT_QUOTA_RATIO: u64 = 2;
 
 /// A validated DescribeLimits request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,12 +22,13 @@ impl DescribeLimits {
     }
 
     /// Writes the response body, with the capacity limits per account and per table.
-    pub fn render(&self, out: &mut Vec<u8>) {
+    pub fn render(&self, table_units_max: u64, out: &mut Vec<u8>) {
+        let account_units_max = table_units_max.saturating_mul(ACCOUNT_QUOTA_RATIO);
         let mut body = Object::begin(out);
-        render::integer(ACCOUNT_UNITS_MAX, body.member("AccountMaxReadCapacityUnits"));
-        render::integer(ACCOUNT_UNITS_MAX, body.member("AccountMaxWriteCapacityUnits"));
-        render::integer(TABLE_UNITS_MAX, body.member("TableMaxReadCapacityUnits"));
-        render::integer(TABLE_UNITS_MAX, body.member("TableMaxWriteCapacityUnits"));
+        render::integer(account_units_max, body.member("AccountMaxReadCapacityUnits"));
+        render::integer(account_units_max, body.member("AccountMaxWriteCapacityUnits"));
+        render::integer(table_units_max, body.member("TableMaxReadCapacityUnits"));
+        render::integer(table_units_max, body.member("TableMaxWriteCapacityUnits"));
         body.end();
     }
 }

@@ -32,7 +32,7 @@ use stator_dynamodb_api::{
     error_table::WRONG_PROTOCOL_RESPONSE,
     operation::{DeleteItem, PutItem, Query, Scan, UpdateItem},
 };
-use stator_dynamodb_control_api::{ChangeTags, DescribeLimits, legacy_global_tables};
+use stator_dynamodb_control_api::{ChangeTags, legacy_global_tables};
 use stator_environment::BoxFuture;
 use stator_gateway::{
     Call, Category, ErrorReply, Gateway, Handler, Peer, ReplyBody, RequestMemory, Service, is_json,
@@ -250,7 +250,7 @@ impl<'a> OperationHandler<'a> {
             Operation::DeleteTable => control::delete_table(self).await,
             Operation::DescribeContributorInsights => control::describe_contributor_insights(self).await,
             Operation::DescribeEndpoints => control::describe_endpoints(self),
-            Operation::DescribeLimits => DescribeLimits::parse(body).map(|input| input.render(&mut self.out)),
+            Operation::DescribeLimits => control::describe_limits(self),
             Operation::DescribeStream => streams::describe_stream(self).await,
             Operation::DescribeTable => control::describe_table(self).await,
             Operation::DescribeTimeToLive => control::describe_time_to_live(self).await,

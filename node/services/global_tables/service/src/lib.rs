@@ -35,4 +35,4 @@ pub use policies::{Access, Principal, PrincipalAttributes, ReplicaAccess, copy_p
 pub use replica_health::REPLICATION_CONSUMER;
 pub use requests::{ClientReply, ClientRequest, ForwardedRequestHandler};
 pub use service::RegionService;
-pub use sharing::{ShareError, merge_remote_view, share, share_with_all};
+pub use sharing::{ShareError, share, share_with_all};

@@ -54,7 +54,7 @@ impl RegionService {
         let merges = parts.iter().map(|(partition, part)| self.merge_part((&table, *partition), part, deadline));
         let outcomes = join_all(merges).await;
         let has_advanced = outcomes.iter().any(Result::is_ok);
-        let mut busy = Vec::new();
+        let (mut busy, mut limit) = (Vec::new(), None);
         for ((_, part), outcome) in parts.iter().zip(outcomes) {
             match outcome {
                 Ok(indexes) => busy.extend(indexes),
@@ -65,12 +65,16 @@ impl RegionService {
                 }
                 // The partition was split or merged. When the items arrive again, the router knows its successors.
                 Err(Refusal::Retired { .. }) => busy.extend(&part.indexes),
+                Err(refusal @ (Refusal::StreamFull | Refusal::ChangeLogFull)) => {
+                    busy.extend(&part.indexes);
+                    limit = Some(refusal.to_string());
+                }
                 // The sending region retries the whole message. This is safe, because merging a replicated item is
                 // idempotent.
                 Err(refusal) => return Answer::Refused(refusal.to_string()),
             }
         }
-        Answer::Merged { busy }
+        Answer::Merged { busy, limit }
     }
 
     pub(crate) async fn watermark(&self, from: RegionId, group: u128, tokens: TokenRange, up_to_ms: u64) -> Answer {
@@ -132,7 +136,16 @@ impl RegionService {
     ) -> Result<Vec<u32>, Refusal> {
         let merge = Merge { items: part.items.clone() };
         let merged = self.partition_client.ask_partition(partition, merge, deadline).await?;
-        let MergeReply { busy, conflicts } = merged;
+        let MergeReply { busy, conflicts, replayed } = merged;
+        if replayed > 0 {
+            self.replayed_writes.inc_by(replayed);
+            tracing::warn!(
+                table = table.name,
+                items = replayed,
+                "ignored old writes of deleted items from another region. If that region was rolled back, run `stator \
+                 regions verify` there before it serves clients"
+            );
+        }
         for conflict in conflicts {
             let Some(item) = part.items.get(conflict.item as usize) else { continue };
             let (lost, winner) = (item.version, conflict.winner);

@@ -10,6 +10,8 @@ use stator_catalog::{GlobalTable, LinkedRegion, TableDescription, TokenRange};
 use stator_commands::regions::ItemVersion;
 use stator_format::first_version;
 use stator_iam::replication::{Page, VersionVector};
+use stator_item::TableId;
+use std::collections::BTreeMap;
 
 /// A request to another region. Add new variants at the end, because variants are encoded by position.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -55,6 +57,8 @@ pub struct SharedTable {
     #[serde(with = "stator_format::versioned")]
     pub description: TableDescription,
     pub global: GlobalTable,
+    /// The number of partitions of the table and of each global index, by their ids in the sender's region.
+    pub partitions: BTreeMap<TableId, u64>,
 }
 
 /// Another region's response to a [`Message`].
@@ -62,9 +66,11 @@ pub struct SharedTable {
 pub enum Answer {
     Done,
     /// The replicated items were merged, except those at the indexes in `busy`. The sender must retry these, because a
-    /// transaction has locked them or their partition is overloaded.
+    /// transaction has locked them, or their partition is overloaded or has reached a limit.
     Merged {
         busy: Vec<u32>,
+        /// The limit at which a partition also refuses clients' writes, such as the stream's quota.
+        limit: Option<String>,
     },
     /// The receiver's updated view of the global table, or `None` if the receiver has no such table.
     Shared(Option<GlobalTable>),

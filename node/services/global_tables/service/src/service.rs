@@ -9,9 +9,9 @@ use crate::{
     sharing, split_tables,
 };
 use bytes::Bytes;
-use prometheus_client::registry::Registry;
+use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_cluster::{Node, PartitionClient};
-use stator_environment::{BoxFuture, RegionHandler};
+use stator_environment::{BoxFuture, RegionHandler, Register};
 use stator_item::RegionId;
 use std::sync::{Arc, OnceLock};
 
@@ -21,6 +21,7 @@ pub struct RegionService {
     pub(crate) node: Arc<Node>,
     pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) conflicts: Arc<Conflicts>,
+    pub(crate) replayed_writes: Counter,
     pub(crate) iam_writer: Arc<iam::Writer>,
     /// The handler for forwarded client requests. Unset until the node serves clients.
     pub(crate) client_handler: Arc<OnceLock<Arc<dyn ForwardedRequestHandler>>>,
@@ -30,7 +31,11 @@ impl RegionService {
     pub fn new(node: Arc<Node>, registry: &mut Registry) -> RegionService {
         let conflicts = Arc::new(Conflicts::new(node.id(), registry));
         let (partition_client, iam_writer) = (node.partition_client(), Arc::default());
-        RegionService { partition_client, node, conflicts, iam_writer, client_handler: Arc::default() }
+        let replayed_writes = registry.sub_registry_with_prefix("stator_regions").metric(
+            "replayed_writes",
+            "Writes from other regions that were ignored, because they had arrived before and were deleted since",
+        );
+        RegionService { partition_client, node, conflicts, replayed_writes, iam_writer, client_handler: Arc::default() }
     }
 
     async fn answer(&self, from: RegionId, message: Message) -> Answer {

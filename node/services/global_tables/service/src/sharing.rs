@@ -5,7 +5,10 @@ use futures::future::try_join_all;
 use stator_catalog::{Catalog, Change, GlobalTable, GlobalTableChange, TableDescription, TableStatus, global_table};
 use stator_cluster::Node;
 use stator_item::{RegionId, TableId};
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// Timeout for another region's response. The region may have to create a table first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,12 +41,18 @@ pub async fn share(
     description: &TableDescription,
     global: GlobalTable,
 ) -> Result<(), ShareError> {
-    let message = Message::Share(Box::new(SharedTable { description: description.clone(), global }));
-    match call(node, to, &message).await? {
-        Answer::Shared(Some(known)) => Ok(merge_remote_view(node, known, description.clone()).await?),
+    let partitions = partition_counts(&node.catalog(), description);
+    let own = SharedTable { description: description.clone(), global, partitions };
+    match call(node, to, &Message::Share(Box::new(own.clone()))).await? {
+        Answer::Shared(Some(global)) => Ok(merge_remote_view(node, SharedTable { global, ..own }).await?),
         Answer::Shared(None) => Err(ShareError::Refused("the table does not exist in the remote region".to_owned())),
         other => Err(unexpected(other)),
     }
+}
+
+fn partition_counts(catalog: &Catalog, table: &TableDescription) -> BTreeMap<TableId, u64> {
+    let ids = table.global_indexes.iter().map(|index| index.id).chain([table.id]);
+    ids.map(|id| (id, catalog.routing().partitions(id).count() as u64)).collect()
 }
 
 /// Exchanges a table's metadata with every region that receives its writes, including regions that this node discovers
@@ -87,24 +96,24 @@ pub(crate) fn catalog_unavailable() -> Answer {
 }
 
 /// Merges another region's view of a global table into the catalog, and responds with the resulting local view.
-pub(crate) async fn answer(node: &Node, SharedTable { description, global }: SharedTable) -> Answer {
+pub(crate) async fn answer(node: &Node, shared: SharedTable) -> Answer {
     // Refresh the catalog first. The response must be up to date, because the sender deletes data based on it.
     if node.fresh_catalog(node.deadline(REFRESH_TIMEOUT)).await.is_none() {
         return catalog_unavailable();
     }
-    let group = global.group;
-    if let Err(error) = merge_remote_view(node, global.clone(), description.clone()).await {
+    let group = shared.global.group;
+    if let Err(error) = merge_remote_view(node, shared.clone()).await {
         return Answer::Refused(error.to_string());
     }
     // A fully backfilled replica becomes ACTIVE only after it has enabled its stream. Wait until it is ACTIVE, and then
     // apply the other region's metadata update again, so that the region does not have to resend it.
-    if global_table::needs_merge(&node.catalog(), &global) {
+    if global_table::needs_merge(&node.catalog(), &shared.global) {
         let is_ready = |catalog: &Catalog| {
             let table = global_table::table_of(catalog, group).and_then(|(table, _)| catalog.table_by_id(table));
             table.is_none_or(|table| table.status == TableStatus::Active)
         };
         if node.wait_for_catalog(is_ready, node.deadline(READY_TIMEOUT)).await
-            && let Err(error) = merge_remote_view(node, global, description).await
+            && let Err(error) = merge_remote_view(node, shared).await
         {
             return Answer::Refused(error.to_string());
         }
@@ -114,15 +123,13 @@ pub(crate) async fn answer(node: &Node, SharedTable { description, global }: Sha
 
 /// Merges another region's view of a global table into the catalog. Regions repeat their messages, so a change is
 /// proposed only if the view contains new information.
-pub async fn merge_remote_view(
-    node: &Node,
-    known: GlobalTable,
-    description: TableDescription,
-) -> Result<(), stator_cluster::ChangeError> {
+async fn merge_remote_view(node: &Node, shared: SharedTable) -> Result<(), stator_cluster::ChangeError> {
+    let SharedTable { description, global: known, partitions: source_partitions } = shared;
     if !global_table::needs_merge(&node.catalog(), &known) {
         return Ok(());
     }
     let description = Box::new(description);
-    let change = GlobalTableChange::MergeReplicas { known, description, partitions: None, avoid: Vec::new() };
+    let change =
+        GlobalTableChange::MergeReplicas { known, description, source_partitions, partitions: None, avoid: Vec::new() };
     node.change(Change::GlobalTable(Box::new(change)), node.deadline(CHANGE_TIMEOUT)).await.map(|_| ())
 }

@@ -2,6 +2,7 @@
 
 use super::{FIRST, SYNC_TIME};
 use crate::{
+    faults::heal,
     regions::{INITIAL_ITEMS, NAMES, Regions, anti_entropy::await_passes, run_with_settings},
     scenarios::{ScenarioResult, api_client::number, consumers::with_partitions},
 };
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, Resizes};
 use stator_dynamodb_api::Operation;
-use stator_global_tables_service::{Message, backlogs};
+use stator_global_tables_service::{Answer, Message, backlogs};
 use stator_item::{KeyPart, Token};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -183,6 +184,56 @@ pub(crate) fn during_copy(seed: u64) -> ScenarioResult {
         let items = regions.await_equal_items().await?;
         if items.len() != INITIAL_ITEMS {
             return Err(format!("the regions agree on the wrong items: {items:?}"));
+        }
+        await_passes(regions, "table").await
+    })
+}
+
+pub(crate) fn replayed_writes(seed: u64) -> ScenarioResult {
+    run_with_settings(seed, &with_partitions(1), async |regions| {
+        // Record the initial copies, and the first region's later writes.
+        let (first, sent) = (regions.clusters[0].site.region_id(), Arc::new(Mutex::new(Vec::new())));
+        let recorded = sent.clone();
+        regions.links.filter(Box::new(move |from, to, body| {
+            if let Ok(Message::Merge { group, items }) = stator_format::decode(body)
+                && from == first
+                && !items.is_empty()
+            {
+                recorded.lock().push((to, Message::Merge { group, items }));
+            }
+            true
+        }));
+        regions.create_global_table().await?;
+        regions.put(0, "erased", number(1)).await?;
+        regions.await_value(1..3, "erased", number(1)).await?;
+        regions.links.filter(Box::new(|_, _, _| true));
+        for pk in (0..INITIAL_ITEMS).map(|at| format!("before-{at}")).chain(["erased".to_owned()]) {
+            regions.delete(1, &pk).await?;
+        }
+        await_cleanup(regions).await?;
+        split(regions, 1, Token::MIN).await?;
+        regions.clusters[2].nodes().into_iter().for_each(|node| regions.clusters[2].crash(node));
+        heal(&regions.clusters[2]);
+
+        let node = regions.clusters[0].node(FIRST).ok_or("the first node is down")?;
+        let messages = std::mem::take(&mut *sent.lock());
+        for (to, message) in messages {
+            let deliver = async {
+                loop {
+                    let answer = node.regions().call(to, stator_format::encode(&message, 0).into(), SYNC_TIME).await;
+                    match answer.ok().and_then(|answer| stator_format::decode(&answer).ok()) {
+                        Some(Answer::Merged { busy, .. }) if busy.is_empty() => break,
+                        _ => sleep(Duration::from_millis(500)).await,
+                    }
+                }
+            };
+            timeout(8 * SYNC_TIME, deliver).await.map_err(|_| "an old message was never accepted")?;
+        }
+        for (region, name) in NAMES.iter().enumerate().skip(1) {
+            let items = regions.items(region).await?;
+            if items.keys().any(|pk| !pk.starts_with("later-")) {
+                return Err(format!("deleted items are back in {name}: {items:?}"));
+            }
         }
         await_passes(regions, "table").await
     })

@@ -3,12 +3,14 @@
 
 use super::{detach_from_group, record_former_replica, replica_exists_message};
 use crate::{
-    Catalog, CatalogRefusal, GlobalTable, Outcome, ReplicaStatus, Stamp, TableDescription, TableStatus,
+    Catalog, CatalogRefusal, GlobalTable, Outcome, ReplicaStatus, Stamp, TableDescription, TableStatus, Throughput,
+    anti_entropy::has_only_copy,
     global_table::{is_backfilling, settings::spec},
+    placement::ReplicaPlacer,
     step::done_if,
 };
 use stator_item::{NodeId, RegionId, TableId};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Merges another region's state of a global table into the table that this region already has.
 pub(super) fn merge(
@@ -24,6 +26,7 @@ pub(super) fn merge(
     let previous_description = catalog.tables.get(&table).cloned();
     let mut global = GlobalTable::clone(before);
     global.merge(known);
+    let was_deleting = before.is_deleting(own);
     let creating = before.replicas.get(&own).filter(|replica| replica.status == ReplicaStatus::Creating).cloned();
     if let Some(creating) = creating.filter(|_| global.has_status(own, &ReplicaStatus::Active))
         && !ensure_stream(catalog, table, theirs, at)
@@ -36,7 +39,10 @@ pub(super) fn merge(
     // If regions concurrently delete each other's replicas, the last ACTIVE replica must survive.
     let is_last = !global.others(own).any(|(_, other)| other.status == ReplicaStatus::Active);
     let is_table_deleting = description.is_some_and(|table| table.status == TableStatus::Deleting);
-    if (is_protected || is_last)
+    // The region that asked for the deletion may not know of the undecided items. Once this region has accepted the
+    // deletion, it no longer has a say.
+    let is_needed = !was_deleting && has_only_copy(catalog, table, own);
+    if (is_protected || is_last || is_needed)
         && !is_table_deleting
         && !is_cancelled
         && let Some(replica) = global
@@ -96,7 +102,7 @@ fn ensure_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescriptio
 pub(super) fn create_local_replica(
     catalog: &mut Catalog,
     mut known: GlobalTable,
-    description: TableDescription,
+    source: (&TableDescription, &BTreeMap<TableId, u64>),
     (partitions, avoid): (Option<u64>, Vec<NodeId>),
     at: &Stamp,
 ) -> Outcome {
@@ -106,15 +112,15 @@ pub(super) fn create_local_replica(
         return Outcome::Unchanged;
     };
     if replica.status == ReplicaStatus::Creating {
-        let name = description.name.clone();
-        match catalog.create_table(spec(description), partitions, None, &avoid, at) {
+        match catalog.create_table(spec(source.0.clone()), partitions, None, &avoid, at) {
             Ok(table) => {
+                match_partition_counts(catalog, &table, source, &avoid);
                 known.replicas.insert(own, replica);
                 catalog.replication.former_replicas.retain(|(group, _)| *group != known.group);
                 catalog.replication.global_tables.insert(table.id, Arc::new(known));
                 return Outcome::Done;
             }
-            Err(CatalogRefusal::TableExists(_)) => {
+            Err(CatalogRefusal::TableExists(name)) => {
                 replica.status = ReplicaStatus::Failed(replica_exists_message(&name))
             }
             Err(refusal) => replica.status = ReplicaStatus::Failed(refusal.to_string()),
@@ -124,4 +130,23 @@ pub(super) fn create_local_replica(
     }
     record_former_replica(catalog, known.group, replica);
     Outcome::Done
+}
+
+/// Gives a table that was just created, and each of its indexes, at least as many partitions as its source has.
+fn match_partition_counts(
+    catalog: &mut Catalog,
+    table: &TableDescription,
+    (source, counts): (&TableDescription, &BTreeMap<TableId, u64>),
+    avoid: &[NodeId],
+) {
+    let id_in_source = |name: &str| source.global_indexes.iter().find(|index| index.name == name).map(|index| index.id);
+    let indexes = table.global_indexes.iter().filter_map(|own| Some((own.id, id_in_source(&own.name)?)));
+    for (id, source_id) in [(table.id, source.id)].into_iter().chain(indexes) {
+        let count = counts.get(&source_id).copied();
+        if count > Some(catalog.routing().partitions(id).count() as u64) {
+            catalog.remove_partitions(id);
+            let mut placer = ReplicaPlacer::of(catalog, avoid);
+            catalog.place_partitions(id, Throughput::default(), count, &mut placer);
+        }
+    }
 }

@@ -156,3 +156,15 @@ fn on_demand_limits_above_the_table_quota_are_rejected() {
         assert_eq!(outcome.is_ok(), is_accepted, "{billing:?}");
     }
 }
+
+#[test]
+fn capacity_quota_is_the_highest_setting_of_any_node() {
+    let mut catalog = provisioned_table(20);
+    for (number, units) in [(8, 100_000), (9, 50_000)] {
+        let node = NodeInfo { table_units_max: Some(units), ..node(number, 1) };
+        done(&mut catalog, Change::AddNode { node, token: None });
+    }
+    let refusal = change_at(&mut catalog, read_units(100_001), MIDNIGHT_MS).unwrap_err();
+    assert!(refusal.contains("Per table maximum: 100000."), "{refusal}");
+    assert!(change_at(&mut catalog, read_units(100_000), MIDNIGHT_MS).is_ok());
+}

@@ -51,7 +51,9 @@ fn replica_request(action: ReplicaAction, region: &str) -> Change {
 
 fn merge_change(known: GlobalTable, description: &TableDescription) -> Change {
     let (description, partitions, avoid) = (Box::new(description.clone()), None, Vec::new());
-    Change::GlobalTable(Box::new(GlobalTableChange::MergeReplicas { known, description, partitions, avoid }))
+    let source_partitions = Default::default();
+    let merge = GlobalTableChange::MergeReplicas { known, description, source_partitions, partitions, avoid };
+    Change::GlobalTable(Box::new(merge))
 }
 
 /// Sends the global table state of `from` to `to`, then merges the response into `from`.

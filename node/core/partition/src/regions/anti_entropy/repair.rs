@@ -91,6 +91,7 @@ fn repair(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, items: &[ItemRepai
         if new.as_ref().is_some_and(|item| size::item_size_encoded(item).is_err()) {
             return Err(Refusal::Invalid("the repair contains an item with an invalid encoding".to_owned()).into());
         }
+        reader.check_change_log_quota()?;
         let (new, options) = (new.map(Image::of_encoded).transpose()?, &WriteOptions::default());
         let target = Target { table, key, row_key, replaced, version, options, is_accepted: true };
         let item_effects = (Images { old, new }).effects_of(target, reader)?.effects.backdated();

@@ -294,7 +294,7 @@ fn anti_entropy_offers_a_tombstone_for_cleanup_only_if_it_is_old_and_was_replica
         paged.extend(page.tombstones_except(TABLE, &[key(1)]));
         next = page.end;
     }
-    assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones: paged }), 9);
+    assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones: paged, replicas_version: 1 }), 9);
     assert!(stored(&leader, 1).is_some());
 }
 
@@ -306,6 +306,6 @@ fn tombstone_cleanup_skips_an_item_that_was_deleted_again_after_regions_were_com
     let tombstones = ask(&leader, read(900, Detail::SumsAndTombstones)).tombstones;
     // Simulates a TTL delete that happens after the anti-entropy digest was read.
     merge(&mut leader, 1, 501, None);
-    assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones }), 0);
+    assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones, replicas_version: 1 }), 0);
     assert_eq!(own_rows(&leader.replica, TOMBSTONES).len(), 1);
 }

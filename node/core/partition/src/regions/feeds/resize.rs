@@ -36,6 +36,9 @@ impl Regions {
                 watermarks::record(&mut merged.watermarks, Watermark { region, tokens, up_to_ms });
             }
         }
+        for &(tokens, up_to_ms) in &other.dropped {
+            watermarks::raise(&mut merged.dropped, tokens, up_to_ms);
+        }
         Regions(Some(Arc::new(merged)))
     }
 

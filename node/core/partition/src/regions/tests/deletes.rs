@@ -51,7 +51,7 @@ fn tombstone_is_kept_until_all_regions_have_received_it_and_sent_their_older_wri
         }
         let tombstones = tombstones_of(&leader);
         assert_eq!(old(&leader) == tombstones, lacking == 4, "{lacking}");
-        send_write(&mut leader, DropVerifiedTombstones { tombstones });
+        send_write(&mut leader, drop_command(tombstones));
         assert_eq!(own_rows(&leader.replica, TOMBSTONES).is_empty(), lacking == 4, "{lacking}");
     }
 }
@@ -114,8 +114,8 @@ fn old_tombstones_of_a_partition_are_dropped_in_pages() {
     });
     let all = tombstones_of(&leader);
     advance_watermarks(&mut leader, 2_000);
-    assert!(is_invalid(&mut leader, DropVerifiedTombstones { tombstones: all[..=KEYS_MAX].to_vec() }));
-    send_write(&mut leader, DropVerifiedTombstones { tombstones: all[..KEYS_MAX].to_vec() });
+    assert!(is_invalid(&mut leader, drop_command(all[..=KEYS_MAX].to_vec())));
+    send_write(&mut leader, drop_command(all[..KEYS_MAX].to_vec()));
     assert_eq!(tombstones_of(&leader), all[KEYS_MAX..]);
     send_write(&mut leader, replicate_to(2, &[], &[]));
     assert_eq!(rows(&mut leader.replica).len(), 1_800 - all.len(), "tombstones of adjacent partitions should remain");
@@ -128,7 +128,7 @@ fn tombstone_cleanup_skips_a_key_that_was_written_or_deleted_again() {
     advance_watermarks(&mut leader, 2_000);
     leader.now_ms = 3_000;
     let of = |key| Bytes::from(tombstones::row_key(&row_key_of(key)));
-    let mut drop = DropVerifiedTombstones { tombstones: tombstones_of(&leader) };
+    let mut drop = drop_command(tombstones_of(&leader));
     drop.tombstones.push(Tombstone { row_key: row_key_of("a=1"), version: drop.tombstones[0].version });
     send_writes(&mut leader, [command("put a=1"), command("delete a=2"), drop.clone().into()]);
     assert_eq!(rows(&mut leader.replica).keys().collect::<Vec<_>>(), [&row_key_of("a=1"), &of("a=2")]);
@@ -141,7 +141,7 @@ fn tombstone_cleanup_skips_a_key_that_was_written_or_deleted_again() {
 fn dropping_tombstones_after_table_deletion_is_refused() {
     let mut leader = with_tombstone();
     advance_watermarks(&mut leader, 3_000);
-    let drop = DropVerifiedTombstones { tombstones: old(&leader) };
+    let drop = drop_command(old(&leader));
     leader.evaluate(&Close.into());
     assert_eq!(leader.write(&drop.into()), Err(Refusal::NoSuchTable));
 }

@@ -62,3 +62,8 @@ pub(super) fn written(line: &str, wall_ms: u64, region: RegionId) -> ItemVersion
     };
     ItemVersion { key, version: Timestamp { wall_ms, counter: 0, node: region.0 }, item, by: ChangedBy::Client }
 }
+
+/// Returns a command that drops tombstones, whichever list of replicas the partition has.
+pub(super) fn drop_command(tombstones: Vec<Tombstone>) -> DropVerifiedTombstones {
+    DropVerifiedTombstones { tombstones, replicas_version: u64::MAX }
+}

@@ -83,7 +83,7 @@ fn successor_drops_no_tombstone_of_its_sibling_and_inherits_the_fence() {
     let tombstones = tombstones_of(&source);
     let [mut left, mut right] = split(&mut source);
     rows(&mut left.replica).extend(rows(&mut right.replica).clone());
-    send_write(&mut left, DropVerifiedTombstones { tombstones });
+    send_write(&mut left, drop_command(tombstones));
     assert!(own_rows(&left.replica, TOMBSTONES).is_empty());
     assert!(rows(&mut right.replica).keys().all(|row_key| rows(&mut left.replica).contains_key(row_key)));
     assert!(matches!(refusal(&mut left, command("put a=1")), Some(Refusal::Unavailable(_))));

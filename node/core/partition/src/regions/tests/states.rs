@@ -4,7 +4,10 @@ use super::*;
 use crate::test_helpers::{ask, assert_refused_after_close, changes_nothing, put, run_check, send_write};
 use stator_commands::{
     Close,
-    regions::{FenceWrites, MERGE_BYTES_MAX},
+    regions::{
+        FenceWrites, MERGE_BYTES_MAX,
+        anti_entropy::{ItemRepair, Repair, RepairAction},
+    },
 };
 
 #[test]
@@ -60,7 +63,7 @@ fn writes_from_another_region_are_not_acknowledged_until_replication_is_enabled(
 }
 
 #[test]
-fn writes_from_another_region_are_applied_up_to_a_size_limit_even_if_the_stream_is_full() {
+fn writes_from_another_region_wait_while_the_stream_is_full_and_are_applied_up_to_a_size_limit() {
     let mut fixture = Fixture::of(&table(false, true));
     fixture.exchange_all();
     let text = "x".repeat(MERGE_BYTES_MAX / 4);
@@ -72,6 +75,11 @@ fn writes_from_another_region_are_applied_up_to_a_size_limit_even_if_the_stream_
     let Ok(Reply::RegionFeed(feed)) = fixture.0[0].read(&request.into()) else {
         panic!("reading the region feed failed")
     };
+    assert_eq!(refusal(&mut fixture.0[1], Merge { items: feed.items.clone() }), Some(Refusal::StreamFull));
+    let (key, version) = (put("put a=9").key, Timestamp { wall_ms: 9_000, counter: 0, node: REGIONS[0].0 });
+    let repair = ItemRepair { key, expected: version, action: RepairAction::Replace { version, item: None } };
+    assert_eq!(refusal(&mut fixture.0[1], Repair { items: vec![repair] }), Some(Refusal::StreamFull));
+    fixture.0[1].replica.state.progress.change_bytes -= crate::streams::STREAM_BYTES_MAX;
     let reply = fixture.0[1].evaluate(&Merge { items: feed.items }.into()).reply;
     let Ok(Reply::Merged(merged)) = reply else { panic!("a merge must not be refused: {reply:?}") };
     // Each item counts twice toward the size limit: once in its row and once in its change record.

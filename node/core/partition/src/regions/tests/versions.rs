@@ -110,7 +110,7 @@ fn replicated_write_is_reported_as_a_conflict_only_if_it_loses_to_a_local_write(
     ];
     let lost_to = |item, wall_ms| Conflict { item, winner: Timestamp { wall_ms, counter: 0, node: OWN.0 } };
     let merged = send_write(&mut leader, Merge { items: items.clone() });
-    assert_eq!(merged, MergeReply { busy: Vec::new(), conflicts: vec![lost_to(2, 2_000), lost_to(4, 3_000)] });
+    assert_eq!(merged, MergeReply { conflicts: vec![lost_to(2, 2_000), lost_to(4, 3_000)], ..MergeReply::default() });
     let records = changes_after(SequenceNumber(1), u64::MAX, &leader.replica.state.for_reads(), &leader.replica.store);
     let applied: Vec<_> =
         records.unwrap().into_iter().map(|record| (record.timestamp, record.by, record.new_image)).collect();

@@ -185,7 +185,7 @@ fn list_tables_paginates_by_limit_and_start_name() {
 #[test]
 fn describe_limits_and_describe_endpoints_render_expected_bodies() {
     let mut out = Vec::new();
-    DescribeLimits::parse(b"{}").expect("the request should be valid").render(&mut out);
+    DescribeLimits::parse(b"{}").expect("the request should be valid").render(40_000, &mut out);
     let limits = concat!(
         r#"{"AccountMaxReadCapacityUnits":80000,"AccountMaxWriteCapacityUnits":80000,"#,
         r#""TableMaxReadCapacityUnits":40000,"TableMaxWriteCapacityUnits":40000}"#,

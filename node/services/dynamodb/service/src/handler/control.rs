@@ -18,9 +18,9 @@ use stator_dynamodb_api::{
     operation::{TableAction, TableReference},
 };
 use stator_dynamodb_control_api::{
-    ChangeTags, CreateTable, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeTable,
-    DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, TableView, UpdateContributorInsights,
-    UpdateTable, UpdateTimeToLive, table_json::Reply,
+    ChangeTags, CreateTable, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeLimits,
+    DescribeTable, DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, TableView,
+    UpdateContributorInsights, UpdateTable, UpdateTimeToLive, table_json::Reply,
 };
 use stator_gateway::{Context, Keys};
 use stator_item::TableId;
@@ -175,6 +175,12 @@ pub(super) fn describe_endpoints(handler: &mut OperationHandler<'_>) -> Result<(
     let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.or(head.uri.authority().map(|authority| authority.as_str())).unwrap_or_default();
     DescribeEndpoints::parse(handler.body)?.render(host, &mut handler.out);
+    Ok(())
+}
+
+pub(super) fn describe_limits(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
+    let table_units_max = stator_catalog::table_units_max(&handler.gateway.tables.catalog());
+    DescribeLimits::parse(handler.body)?.render(table_units_max, &mut handler.out);
     Ok(())
 }
 

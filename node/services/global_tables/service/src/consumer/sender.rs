@@ -16,7 +16,7 @@ use stator_commands::{
     regions::{ItemVersion, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog},
     resize::Drain,
 };
-use stator_environment::{Environment, RegionError};
+use stator_environment::{Backoff, Environment, RegionError};
 use stator_item::RegionId;
 use stator_jobs::PartitionLeader;
 use stator_mutants::{Mutant, is};
@@ -27,8 +27,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(8);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 /// Bandwidth in bytes per second of the slowest link over which an item of the maximum size must still get through.
 const SLOW_LINK_BYTES: usize = 32 * 1024;
-/// Delay before resending items that the receiving region rejected because a transaction had locked them.
-const BUSY_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The delays before items that the receiving region reported as busy are sent again. They grow while it accepts none.
+const BUSY_BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 /// Minimum time between two saves of the replication progress, because each save is a Raft entry in the partition.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two watermark messages, which announce that all writes below a timestamp are delivered. The
@@ -205,6 +205,7 @@ impl Sender<'_> {
 
     /// Sends the items and returns once the region has accepted all of them.
     async fn deliver(&self, mut items: Vec<ItemVersion>) -> Result<(), SendError> {
+        let mut delay = Duration::ZERO;
         while !items.is_empty() {
             let (mut unsent, mut busy) = (&items[..], Vec::new());
             while !unsent.is_empty() {
@@ -214,9 +215,10 @@ impl Sender<'_> {
                     Err(error) => return Err(error),
                 }
             }
+            delay = if busy.len() < items.len() { BUSY_BACKOFF.min } else { BUSY_BACKOFF.after(delay) };
             items = if is(Mutant::DropBusyItems) { Vec::new() } else { busy };
             if !items.is_empty() {
-                self.environment().sleep(BUSY_RETRY_DELAY).await;
+                self.environment().sleep(delay).await;
             }
         }
         Ok(())
@@ -231,7 +233,10 @@ impl Sender<'_> {
         let timeout = TIMEOUT_MAX.min(TIMEOUT_MIN + Duration::from_secs((permit.bytes / SLOW_LINK_BYTES) as u64));
         let started = self.elapsed();
         let answer = self.call(&Message::Merge { group: self.group, items: items.to_vec() }, timeout).await;
-        self.leader.set_error(answer.as_ref().err().map(ToString::to_string));
+        self.leader.set_error(match &answer {
+            Ok(Answer::Merged { limit, .. }) => limit.clone(),
+            answer => answer.as_ref().err().map(ToString::to_string),
+        });
         match &answer {
             Ok(_) => permit.on_ack(self.elapsed().saturating_sub(started)),
             Err(SendError::Region(RegionError::TimedOut(_) | RegionError::Unreachable(..))) => permit.on_loss(),
@@ -240,7 +245,7 @@ impl Sender<'_> {
             Err(_) => {}
         }
         match answer? {
-            Answer::Merged { busy: indexes } => {
+            Answer::Merged { busy: indexes, .. } => {
                 busy.extend(indexes.into_iter().filter_map(|index| items.get(index as usize).cloned()));
                 Ok(items.len())
             }

@@ -29,7 +29,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 const STARTUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// For each table, the number of the first anti-entropy pass (a comparison of the table between regions) that begins
-/// after this node has started.
+/// after this node has started. Unset until the node knows whether the whole cluster has restarted.
 type StartupPasses = OnceLock<BTreeMap<TableId, u64>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +64,8 @@ pub(crate) fn start(jobs: &Jobs, settings: AntiEntropySettings, registry: &mut R
     let startup = Arc::new(StartupPasses::new());
     if pass_at_startup {
         node.run("anti-entropy startup", schedule_startup_passes(node.clone(), jobs.poll_interval, startup.clone()));
+    } else {
+        startup.get_or_init(BTreeMap::new);
     }
     let passes = Passes { node: node.clone(), interval, startup, limits, working: Semaphore::new(ACTIVE_PASSES_MAX) };
     jobs.run_controller(passes);
@@ -93,6 +95,7 @@ async fn schedule_startup_passes(node: Arc<Node>, poll_interval: Duration, start
         }
         environment.sleep(poll_interval).await;
     }
+    startup.get_or_init(BTreeMap::new);
 }
 
 struct Passes {
@@ -106,6 +109,9 @@ struct Passes {
 /// Returns the number of the anti-entropy pass (one comparison of the table between regions) that should be running
 /// now, if any. A running pass whose number is below `number_min` still completes, and a new pass starts right after
 /// it. If it were aborted instead, frequent node restarts could keep a large table from ever being fully compared.
+///
+/// A pass with a resolution is replaced, though. After a rollback it would apply the operator's choice to differences
+/// that the operator has never seen.
 fn due_pass(
     passes: &TablePasses,
     replicas_version: u64,
@@ -114,6 +120,7 @@ fn due_pass(
     interval: Duration,
 ) -> Option<u64> {
     let is_due = match (&passes.running, &passes.finished) {
+        (Some(running), _) if running.resolution.is_some() && running.number < number_min => true,
         (Some(running), _) if running.replicas_version == replicas_version => return Some(running.number),
         (None, Some(finished)) if finished.replicas_version == replicas_version && finished.number >= number_min => {
             // Use the absolute time difference, because the last anti-entropy run's start time is in the future if a
@@ -134,6 +141,9 @@ impl Passes {
     fn due_in(&self, catalog: &Catalog, table: TableId) -> Option<u64> {
         let global = catalog.regions().table(table).filter(|_| is_replicated(catalog, table))?;
         let Some(passes) = catalog.anti_entropy.tables.get(&table) else { return Some(1) };
+        if self.startup.get().is_none() && passes.running.as_ref().is_some_and(|pass| pass.resolution.is_some()) {
+            return None;
+        }
         let number_min = self.startup.get().and_then(|numbers| numbers.get(&table)).copied().unwrap_or(0);
         due_pass(passes, global.version(), number_min, self.node.environment().clock.wall_ms(), self.interval)
     }
@@ -211,6 +221,7 @@ impl Job for Passes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_catalog::anti_entropy::Resolution;
 
     #[test]
     fn anti_entropy_is_due_after_the_interval_or_when_the_replica_regions_have_changed() {
@@ -227,6 +238,13 @@ mod tests {
         ] {
             assert_eq!(due_pass(passes, replicas_version, 0, now_ms, Duration::from_secs(10)), expected, "{now_ms}");
         }
+    }
+
+    #[test]
+    fn anti_entropy_pass_with_a_resolution_is_replaced_if_it_began_before_the_cluster_started() {
+        let running = Some(Pass { number: 4, resolution: Some(Resolution::Delete), ..Pass::default() });
+        let passes = TablePasses { running, ..TablePasses::default() };
+        assert_eq!([4, 5].map(|number_min| due_pass(&passes, 0, number_min, 0, Duration::MAX)), [Some(4), Some(5)]);
     }
 
     #[test]

@@ -55,20 +55,34 @@ fn disassociated_table_is_not_flagged_as_diverged_from_its_former_global_table()
     assert!(!is_split_from(&away, table_id(&away), (own(&home), GROUP)));
 }
 
+/// Lists one undecided item, which the regions `holders` have, and returns the table's passes.
+fn list_undecided<'a>(catalog: &'a mut Catalog, holders: &[RegionId]) -> &'a mut TablePasses {
+    let key = Key { hash: KeyPart::String("k".to_owned()), range: None };
+    let item = UndecidedItem { id: 1, key, version: Timestamp::MIN, holders: holders.to_vec(), contents_differ: false };
+    let finished = Some(Pass { undecided: vec![item], ..Pass::default() });
+    let table = table_id(catalog);
+    let passes = catalog.anti_entropy.tables.entry(table).or_default();
+    *passes = Arc::new(TablePasses { finished, ..TablePasses::default() });
+    Arc::make_mut(passes)
+}
+
+fn failing_pass() -> Pass {
+    Pass { problem: Some("a region is unreachable".to_owned()), ..Pass::default() }
+}
+
+fn is_refused(catalog: &Catalog, change: Change) -> bool {
+    match Catalog::clone(catalog).step(change, &Stamp { now_ms: 1 }) {
+        Ok(_) => false,
+        Err(CatalogRefusal::Invalid(text)) if text.contains("`stator regions differences t`") => true,
+        Err(refusal) => panic!("{refusal}"),
+    }
+}
+
 #[test]
 fn replica_cannot_be_removed_while_regions_have_an_unresolved_difference_in_an_item() {
     let (mut home, away) = two_regions();
     let (table, east) = (table_id(&home), own(&region("east", &[])));
-    let key = Key { hash: KeyPart::String("k".to_owned()), range: None };
-    let item = UndecidedItem { id: 1, key, version: Timestamp::MIN, holders: vec![own(&away)], contents_differ: false };
-    let finished = Some(Pass { undecided: vec![item], ..Pass::default() });
-    home.anti_entropy.tables.insert(table, Arc::new(TablePasses { finished, ..TablePasses::default() }));
-    let is_refused =
-        |catalog: &Catalog, change: Change| match Catalog::clone(catalog).step(change, &Stamp { now_ms: 1 }) {
-            Ok(_) => false,
-            Err(CatalogRefusal::Invalid(text)) if text.contains("`stator regions differences t`") => true,
-            Err(refusal) => panic!("{refusal}"),
-        };
+    list_undecided(&mut home, &[own(&away)]);
     assert!(!is_refused(&home, Change::DeleteTable { name: "t".into() }), "only one replica remains");
 
     let global = Arc::make_mut(home.replication.global_tables.get_mut(&table).expect("the table is global"));
@@ -77,14 +91,39 @@ fn replica_cannot_be_removed_while_regions_have_an_unresolved_difference_in_an_i
     assert!(is_refused(&home, Change::DeleteTable { name: "t".into() }));
     assert!(is_refused(&home, replica_request(ReplicaAction::Disassociate, "home")));
     assert!(is_refused(&home, replica_request(ReplicaAction::Delete, "east")));
-    assert!(
-        !is_refused(&home, replica_request(ReplicaAction::Delete, "away")),
-        "the item is deleted with the only replica that has it"
-    );
 
-    let passes = Arc::make_mut(home.anti_entropy.tables.get_mut(&table).expect("the table has anti-entropy passes"));
-    passes.running = Some(Pass { problem: Some("region east is unreachable".to_owned()), ..Pass::default() });
+    list_undecided(&mut home, &[own(&away)]).running = Some(failing_pass());
     assert!(!is_refused(&home, replica_request(ReplicaAction::Delete, "east")), "a dead region can be removed");
+}
+
+#[test]
+fn replica_cannot_be_deleted_while_it_may_have_the_only_copy_of_an_item() {
+    let (mut home, away) = two_regions();
+    let (here, there, delete_away) = (own(&home), own(&away), || replica_request(ReplicaAction::Delete, "away"));
+    list_undecided(&mut home, &[there]);
+    assert!(is_refused(&home, delete_away()));
+    list_undecided(&mut home, &[there]).running = Some(failing_pass());
+    assert!(!is_refused(&home, delete_away()), "a dead region can be removed");
+    list_undecided(&mut home, &[here]).running = Some(failing_pass());
+    assert!(is_refused(&home, Change::DeleteTable { name: "t".into() }), "this region is not dead");
+
+    list_undecided(&mut home, &[here]);
+    assert!(!is_refused(&home, delete_away()));
+    list_undecided(&mut home, &[here]).finished.as_mut().unwrap().counts.undecided = 2;
+    assert!(is_refused(&home, delete_away()), "the other item may be anywhere");
+    list_undecided(&mut home, &[here, there]).finished.as_mut().unwrap().undecided[0].contents_differ = true;
+    assert!(is_refused(&home, delete_away()), "each region has the only copy of its attributes");
+}
+
+#[test]
+fn region_with_the_only_copy_of_an_item_keeps_its_replica_if_another_region_deletes_it() {
+    let (mut home, mut away) = two_regions();
+    let there = own(&away);
+    list_undecided(&mut away, &[there]);
+    done(&mut home, replica_request(ReplicaAction::Delete, "away"));
+    mark_ready(&mut home);
+    share(&mut home, &mut away);
+    assert_eq!([&home, &away].map(|catalog| status(catalog, there)), [const { Some(ReplicaStatus::Active) }; 2]);
 }
 
 #[test]

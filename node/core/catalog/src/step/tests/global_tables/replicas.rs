@@ -103,7 +103,9 @@ fn new_replica_copies_the_source_table_except_per_region_settings() {
         done(&mut away, Change::AddNode { node: node(number, 1), token: None });
     }
     let (description, partitions, avoid) = (Box::new(description_of_t(&home)), Some(2), vec![NodeId(2)]);
-    let merge = GlobalTableChange::MergeReplicas { known: known(&home), description, partitions, avoid };
+    let source_partitions = [(table_id(&home), 1)].into();
+    let merge =
+        GlobalTableChange::MergeReplicas { known: known(&home), description, source_partitions, partitions, avoid };
     done(&mut away, Change::GlobalTable(Box::new(merge)));
     mark_ready(&mut away);
     let expected = edited(description_of_t(&home), |table| {
@@ -117,6 +119,27 @@ fn new_replica_copies_the_source_table_except_per_region_settings() {
     for catalog in [&home, &away] {
         assert!(description_of_t(catalog).streams.iter().map(|stream| stream.view).eq([StreamView::OldImage]));
     }
+}
+
+#[test]
+fn new_replica_and_its_index_get_as_many_partitions_as_their_sources() {
+    let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
+    let index = global_indexes::index("index", "d", KeyType::String);
+    create_table(&mut home, edited(spec("t"), |table| table.global_indexes.push(index)));
+    mark_ready(&mut home);
+    done(&mut home, replica_request(create_action(), "away"));
+    // Make the ids differ between the regions.
+    create_table(&mut away, spec("other"));
+    let ids = |table: TableDescription| [table.id, table.global_indexes[0].id];
+    let merge = GlobalTableChange::MergeReplicas {
+        known: known(&home),
+        description: Box::new(description_of_t(&home)),
+        source_partitions: ids(description_of_t(&home)).into_iter().zip([8, 3]).collect(),
+        partitions: Some(2),
+        avoid: Vec::new(),
+    };
+    done(&mut away, Change::GlobalTable(Box::new(merge)));
+    assert_eq!(ids(description_of_t(&away)).map(|id| away.routing().partitions(id).count()), [8, 3]);
 }
 
 #[test]
