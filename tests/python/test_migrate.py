@@ -426,3 +426,34 @@ def test_migration_without_a_key_uses_the_role_of_its_host(moto, migration_from,
     del migration.variables["AWS_ACCESS_KEY_ID"], migration.variables["AWS_SECRET_ACCESS_KEY"]
     migration.variables[variable] = credential_server + path
     assert "Copied 3 items" in migration.run("--copy-only")
+
+
+@on_one_node
+def test_migration_refuses_a_target_without_the_local_index(moto, migration_from, table_name):
+    moto.create(table_name, 3)
+    migration = migration_from(moto)
+    described = moto.client.describe_table(TableName=table_name)["Table"]
+    keys = [one for one in described["AttributeDefinitions"] if one["AttributeName"] != "l"]
+    migration.target.create_table(
+        TableName=table_name, KeySchema=described["KeySchema"], AttributeDefinitions=keys, BillingMode="PAY_PER_REQUEST"
+    )
+    migration.target.get_waiter("table_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1})
+    for flag in ("--copy-only", "--verify"):
+        assert "index by-l is missing" in migration.run(flag, status=1)
+
+
+def test_migration_above_the_capacity_quota_succeeds_with_the_flag_that_its_error_names(moto, table_name, tmp_path):
+    capacity = {"ReadCapacityUnits": 50_000, "WriteCapacityUnits": 1}
+    create_table(moto.client, table_name, BillingMode="PROVISIONED", ProvisionedThroughput=capacity)
+    target = clusters.start(clusters.started_nodes(tmp_path, 1))
+    try:
+        migration, (node,) = Migration(moto, target, table_name, tmp_path), target.nodes
+        output = migration.run("--copy-only", status=1)
+        assert "Per table maximum: 40000" in output and "a higher --table-capacity-max" in output
+        node.stop()
+        node.arguments += ["--table-capacity-max", "50000"]
+        node.start().wait_ready()
+        assert "Copied 0 items" in migration.run("--copy-only")
+        assert migration.target.describe_limits()["TableMaxReadCapacityUnits"] == 50_000
+    finally:
+        target.kill()

@@ -1,6 +1,7 @@
-//! The saved progress of a migration. It is advanced only after the target has acknowledged the writes.
+//! The saved progress of a migration. It is advanced only after the target has acknowledged the writes, or the
+//! spool has the records.
 
-use crate::{Error, description::Indexes, shards::StreamPosition};
+use crate::{Error, description::Indexes, shards::StreamPosition, spool::Extent, uncertain::UncertainKeys};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -12,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -22,6 +23,9 @@ pub struct Checkpoint {
     pub indexes: Indexes,
     /// `None` if the migration does not follow the stream.
     pub stream: Option<StreamPosition>,
+    /// The records before `stream` that have not been applied. `None` once records are applied directly.
+    pub spool: Option<Extent>,
+    pub uncertain: UncertainKeys,
     /// The point in time of the export that is copied, or `None` for a scan.
     pub export_ms: Option<u64>,
     pub segments: Vec<Segment>,

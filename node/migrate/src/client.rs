@@ -32,7 +32,20 @@ impl CallError {
 
     pub(crate) fn is_throttling(&self) -> bool {
         let prefixes = ["Throttling", "ProvisionedThroughputExceeded", "RequestLimitExceeded", "LimitExceeded"];
-        prefixes.iter().any(|prefix| self.code.starts_with(prefix))
+        prefixes.iter().any(|prefix| self.code.starts_with(prefix)) && self.exceeded_quota().is_none()
+    }
+
+    /// If the request exceeds a quota of the account, returns the flag that raises that quota in Stator. Such an error
+    /// has the same code as too many concurrent table operations, which are worth a retry.
+    pub(crate) fn exceeded_quota(&self) -> Option<&'static str> {
+        let quotas = [("maximum for the account", "--table-capacity-max"), ("tables per subscriber", "--tables-max")];
+        let quota = quotas.into_iter().find(|(text, _)| self.message.contains(text));
+        quota.filter(|_| self.code.starts_with("LimitExceeded")).map(|(_, flag)| flag)
+    }
+
+    /// Returns whether the request may have been executed, or may still be.
+    pub(crate) fn has_unknown_outcome(&self) -> bool {
+        self.is_transient && !self.is_throttling()
     }
 
     pub(crate) fn is_retryable(&self) -> bool {

@@ -2,9 +2,10 @@
 
 use crate::Error;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-const INDEX_LISTS: [&str; 3] = ["LocalSecondaryIndexes", "GlobalSecondaryIndexes", "VectorIndexes"];
+const LOCAL_INDEXES: &str = "LocalSecondaryIndexes";
+const INDEX_LISTS: [&str; 3] = [LOCAL_INDEXES, "GlobalSecondaryIndexes", "VectorIndexes"];
 /// The members that an index's description has in common with its definition in CreateTable.
 const INDEX_MEMBERS: [&str; 7] =
     ["IndexName", "KeySchema", "Projection", "VectorAttribute", "SearchSchema", "Dimensions", "DistanceFunction"];
@@ -12,7 +13,7 @@ const INDEX_MEMBERS: [&str; 7] =
 /// "Understanding DynamoDB warm throughput").
 pub const DEFAULT_WARM_UNITS: [u64; 2] = [12_000, 4_000];
 
-/// The key schema of each index, by the index's name.
+/// The properties of each index that decide which queries it answers and what they return, by the index's name.
 pub type Indexes = BTreeMap<String, Value>;
 
 pub struct Description {
@@ -47,14 +48,15 @@ impl Description {
 
     /// Formats the names and types of the key attributes, such as `device:S,time:N`.
     fn key_schema(&self) -> String {
-        let typed = |name: &String| {
-            let definition = list(&self.table["AttributeDefinitions"]).find(|of| of["AttributeName"] == **name);
-            format!("{name}:{}", definition.and_then(|of| of["AttributeType"].as_str()).unwrap_or_default())
-        };
-        self.key_names.iter().map(typed).collect::<Vec<_>>().join(",")
+        self.key_names.iter().map(|name| self.typed(name)).collect::<Vec<_>>().join(",")
     }
 
-    /// Fails unless `target` is another table with the same key schema.
+    fn typed(&self, name: &str) -> String {
+        let definition = list(&self.table["AttributeDefinitions"]).find(|of| of["AttributeName"] == name);
+        format!("{name}:{}", definition.and_then(|of| of["AttributeType"].as_str()).unwrap_or_default())
+    }
+
+    /// Fails unless `target` is another table with the same key schema, and with indexes that fit.
     pub fn check_target(&self, target: &Description) -> Result<(), Error> {
         if self.id == target.id {
             return Err(Error::Precondition(format!(
@@ -65,12 +67,48 @@ impl Description {
         }
         let (expected, found) = (self.key_schema(), target.key_schema());
         if expected == found {
-            return Ok(());
+            return self.check_indexes(target);
         }
         Err(Error::Precondition(format!(
             "the target table has the key {found}, but the source has {expected}: delete the target table, or choose \
              another one with --target-table"
         )))
+    }
+
+    /// Fails if the tables have different indexes of the same name, or different local indexes. Other indexes may be
+    /// missing from either, because they can be added and deleted at any time.
+    pub fn check_indexes(&self, target: &Description) -> Result<(), Error> {
+        let (expected, found) = (self.indexes(), target.indexes());
+        for name in expected.keys().chain(found.keys()) {
+            let is_local =
+                [&expected, &found].iter().any(|all| all.get(name).is_some_and(|of| of["kind"] == LOCAL_INDEXES));
+            let problem = match (expected.get(name), found.get(name)) {
+                (Some(expected), Some(found)) if expected != found => {
+                    let mut properties = expected.as_object().into_iter().flatten();
+                    let Some((property, value)) = properties.find(|(name, value)| found[*name] != **value) else {
+                        continue;
+                    };
+                    format!("has the {property} {}, but the source's has {value}", found[property])
+                }
+                (Some(_), None) if is_local => "is missing".to_owned(),
+                (None, Some(_)) if is_local => "does not exist in the source".to_owned(),
+                _ => continue,
+            };
+            let advice = match is_local {
+                true => "A local index cannot be added or changed later, so delete the target table",
+                false => "Delete that index or create it as in the source",
+            };
+            return Err(Error::Precondition(format!(
+                "the target table's index {name} {problem}. {advice}, and run the same command again"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the names of this table's indexes that `target` lacks.
+    pub fn missing_indexes(&self, target: &Description) -> Vec<String> {
+        let found = target.indexes();
+        self.indexes().into_keys().filter(|name| !found.contains_key(name)).collect()
     }
 
     /// Returns the ARN of the table's stream, if it is enabled.
@@ -83,8 +121,34 @@ impl Description {
     }
 
     pub fn indexes(&self) -> Indexes {
-        let indexes = INDEX_LISTS.iter().flat_map(|member| self.indexes_in(member));
-        indexes.filter_map(|of| Some((of["IndexName"].as_str()?.to_owned(), of["KeySchema"].clone()))).collect()
+        let indexes = INDEX_LISTS.iter().flat_map(|kind| self.indexes_in(kind).into_iter().map(move |of| (*kind, of)));
+        indexes
+            .filter_map(|(kind, of)| Some((of["IndexName"].as_str()?.to_owned(), self.properties(kind, of))))
+            .collect()
+    }
+
+    /// Returns an index's properties in a form that is equal for equal indexes, whichever endpoint describes them.
+    fn properties(&self, kind: &str, index: &Value) -> Value {
+        let elements = |schema: &str, role: &str| {
+            let element = |of: &Value| {
+                let (role, name) = (of[role].as_str().unwrap_or_default(), of["AttributeName"].as_str());
+                (role.to_owned(), self.typed(name.unwrap_or_default()))
+            };
+            list(&index[schema]).map(element).collect::<Vec<_>>()
+        };
+        // The order matters only among the attributes of the partition key, and among those of the sort key.
+        let mut keys = elements("KeySchema", "KeyType");
+        keys.sort_by(|one, other| one.0.cmp(&other.0));
+        let projected: BTreeSet<&str> =
+            list(&index["Projection"]["NonKeyAttributes"]).filter_map(Value::as_str).collect();
+        json!({
+            "kind": kind,
+            "key": keys,
+            "projection type": index["Projection"]["ProjectionType"],
+            "projected attributes": projected,
+            "search schema": BTreeSet::from_iter(elements("SearchSchema", "SearchSchemaElementType")),
+            "vector": pick(index, &["VectorAttribute", "Dimensions", "DistanceFunction"]),
+        })
     }
 
     /// Returns the provisioned read capacity, or `None` for an on-demand table.

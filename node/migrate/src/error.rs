@@ -30,7 +30,7 @@ pub enum Error {
     InvalidResponse { side: Side, operation: &'static str, reason: String },
     #[error(
         "the source's stream may no longer have all changes that the target needs ({0}), because it keeps them for \
-         only 24 hours. The target is incomplete. {START_OVER}, if necessary with a higher --read-capacity"
+         only 24 hours. The target is incomplete. {START_OVER}"
     )]
     Trimmed(String),
     #[error("the source's stream was disabled or replaced, so changes may be missing from the target. {START_OVER}")]
@@ -52,9 +52,16 @@ pub enum Error {
     Import(String),
     #[error("cannot use the checkpoint {}: {error}", .path.display())]
     Checkpoint { path: PathBuf, error: io::Error },
+    #[error("cannot use the spool {}: {error}", .path.display())]
+    Spool { path: PathBuf, error: io::Error },
 }
 
 impl Error {
+    /// Returns whether the migration can never be resumed.
+    pub(crate) fn is_final(&self) -> bool {
+        matches!(self, Error::Trimmed(_) | Error::StreamReplaced | Error::SourceReplaced | Error::TargetReplaced)
+    }
+
     /// Returns whether the endpoint rejected a request with the exception `code`.
     pub(crate) fn has_code(&self, code: &str) -> bool {
         matches!(self, Error::Call { error, .. } if error.code == code)
@@ -62,6 +69,9 @@ impl Error {
 }
 
 fn advice(side: Side, operation: &str, error: &CallError) -> String {
+    if let Some(flag) = error.exceeded_quota().filter(|_| side == Side::Target) {
+        return format!("Restart the target's nodes with a higher {flag}, and run the same command again");
+    }
     let codes = ["UnrecognizedClient", "MissingAuthenticationToken", "InvalidSignature", "ExpiredToken"];
     let is_unauthenticated = codes.iter().any(|code| error.code.starts_with(code));
     let action = match side {

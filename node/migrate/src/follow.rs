@@ -1,9 +1,11 @@
-//! Applies the source's stream records to the target.
+//! Reads the source's stream, and applies its records to the target, at first by way of the spool.
 
 use crate::{
     Api, Client, Error, Migration,
+    checkpoint::Checkpoint,
     items::{BATCH_ITEMS_MAX, Key, Write},
     shards::{Listing, RETENTION_MS, ShardPosition},
+    spool::Page,
 };
 use bytes::Bytes;
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
@@ -15,7 +17,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::Semaphore,
+    sync::{RwLock, Semaphore},
     time::{Instant, sleep, timeout},
 };
 
@@ -24,6 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SMALL_PAGE_RECORDS: usize = 100;
 /// Maximum number of GetRecords pages in memory. Each has up to 1 MB of records.
 const PAGES_MAX: usize = 16;
+/// The size of the spooled pages that are applied together.
+const SPOOL_BATCH_BYTES: usize = if cfg!(test) { 2 << 10 } else { 8 << 20 };
+/// The number of parts in which a page's writes are sent in parallel, if there are many.
+const WRITE_PARTS: usize = 4;
 /// Maximum number of BatchGetItem responses in memory. Each has up to 10 MB of items.
 const LOOKUPS_MAX: usize = 8;
 /// GetRecords also returns empty pages in the middle of a shard. A reader is considered to be at the end of an open
@@ -86,6 +92,8 @@ pub struct Follower {
     idle: RefCell<BTreeMap<String, [Instant; 2]>>,
     page_permits: Semaphore,
     lookup_permits: Semaphore,
+    /// Shared while a page is applied or spooled.
+    pub applying: RwLock<()>,
 }
 
 impl Default for Follower {
@@ -96,6 +104,7 @@ impl Default for Follower {
             idle: RefCell::default(),
             page_permits: Semaphore::new(PAGES_MAX),
             lookup_permits: Semaphore::new(LOOKUPS_MAX),
+            applying: RwLock::new(()),
         }
     }
 }
@@ -112,17 +121,47 @@ struct Reader {
 }
 
 impl<C: Client> Migration<C> {
-    /// Follows the stream until it has been idle for `Options::until_idle`, or forever.
-    pub(crate) async fn follow(&self) -> Result<(), Error> {
-        tokio::select! {
-            biased;
-            error = self.read_shards() => Err(error),
-            result = self.wait_until_idle() => result,
+    /// Applies the spooled records, and then removes the spool, so that the readers apply their records themselves.
+    pub(crate) async fn drain_spool(&self) -> Result<(), Error> {
+        loop {
+            self.uncertain.wait_for_room().await;
+            let _applying = self.follower.applying.read().await;
+            if self.apply_spooled().await? {
+                break;
+            }
         }
+        // Under steady writes the spool would never be empty, so stop the readers for the rest.
+        let _exclusive = self.follower.applying.write().await;
+        while self.checkpoint.borrow().spool.is_some_and(|extent| !extent.is_empty()) {
+            self.apply_spooled().await?;
+        }
+        self.checkpoint.borrow_mut().spool = None;
+        self.save_progress()
     }
 
-    /// Runs a reader for each shard whose parent is finished.
-    async fn read_shards(&self) -> Error {
+    /// Applies the oldest pages of the spool. Returns whether it had no others at the start.
+    async fn apply_spooled(&self) -> Result<bool, Error> {
+        let Some(mut extent) = self.checkpoint.borrow().spool else { return Ok(true) };
+        let batch = self.spool.read(&extent, SPOOL_BATCH_BYTES)?;
+        let mut pages = Vec::new();
+        for Page { body, .. } in &batch.pages {
+            pages.push((self.source.parsed("GetRecords", RecordsResponse::parse(body))?, body));
+        }
+        self.apply(pages.iter().map(|(page, body)| (&page.records[..], *body))).await?;
+        let mut checkpoint = self.checkpoint.borrow_mut();
+        checkpoint.applied_records += pages.iter().map(|(page, _)| page.records.len() as u64).sum::<u64>();
+        checkpoint.spool.iter_mut().for_each(|current| current.advance(&batch));
+        extent.advance(&batch);
+        Ok(extent.is_empty())
+    }
+
+    /// Returns whether the readers wait for disk space.
+    pub(crate) fn is_spool_full(&self) -> bool {
+        self.checkpoint.borrow().spool.is_some_and(|extent| self.spool.is_full(&extent))
+    }
+
+    /// Runs a reader for each shard whose parent is finished. Returns only after a failure.
+    pub(crate) async fn read_shards(&self) -> Error {
         let (mut running, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
             for reader in self.new_readers(&running) {
@@ -156,6 +195,10 @@ impl<C: Client> Migration<C> {
     /// Applies the records of a shard until its end, and returns its id.
     async fn read_shard(&self, mut reader: Reader) -> Result<String, Error> {
         while !reader.position.is_finished {
+            while self.is_spool_full() {
+                self.follower.idle.borrow_mut().remove(&reader.shard);
+                sleep(POLL_INTERVAL).await;
+            }
             match self.read_page(&mut reader).await {
                 Ok(records) => {
                     reader.expiries = 0;
@@ -208,7 +251,7 @@ impl<C: Client> Migration<C> {
         call.await
     }
 
-    /// Reads and applies one page, and then advances the checkpoint. Returns the number of records.
+    /// Reads and applies or spools one page, and then advances the checkpoint. Returns the number of records.
     async fn read_page(&self, reader: &mut Reader) -> Result<usize, Error> {
         let _permit = self.follower.page_permits.acquire().await;
         let iterator = match reader.iterator.take() {
@@ -221,7 +264,7 @@ impl<C: Client> Migration<C> {
         let page = self.source.parsed("GetRecords", RecordsResponse::parse(&body))?;
         if let Some(last) = page.records.last() {
             self.follower.idle.borrow_mut().remove(&reader.shard);
-            self.apply(&page.records, &body).await?;
+            self.apply_or_spool(&page.records, &body).await?;
             let created_ms = last.approximate_creation_date_time.map_or(0, |seconds| (seconds * 1_000.0) as u64);
             reader.position.after = Some(last.sequence_number.clone());
             reader.position.since_ms = reader.position.since_ms.max(created_ms.min(requested_ms));
@@ -237,41 +280,54 @@ impl<C: Client> Migration<C> {
         }
         reader.position.is_finished = page.next_shard_iterator.is_none();
         reader.iterator = page.next_shard_iterator;
-        let mut checkpoint = self.checkpoint.borrow_mut();
-        checkpoint.applied_records += page.records.len() as u64;
-        if let Some(stream) = &mut checkpoint.stream {
+        if let Some(stream) = &mut self.checkpoint.borrow_mut().stream {
             stream.shards.insert(reader.shard.clone(), reader.position.clone());
         }
         Ok(page.records.len())
     }
 
-    /// Applies the last record of each item in a page. The writes have distinct keys, so their order does not matter.
-    async fn apply(&self, records: &[Record<'_>], body: &Bytes) -> Result<(), Error> {
+    async fn apply_or_spool(&self, records: &[Record<'_>], body: &Bytes) -> Result<(), Error> {
+        self.uncertain.wait_for_room().await;
+        let _applying = self.follower.applying.read().await;
+        if let Checkpoint { spool: Some(extent), stream: Some(stream), .. } = &mut *self.checkpoint.borrow_mut() {
+            return self.spool.append(extent, &Page { body: body.clone(), since_ms: stream.read_until_ms() });
+        }
+        self.apply([(records, body)]).await?;
+        self.checkpoint.borrow_mut().applied_records += records.len() as u64;
+        Ok(())
+    }
+
+    /// Applies the last record of each item in some pages, which are given with their response bodies. The writes have
+    /// distinct keys, so their order does not matter.
+    async fn apply<'a>(&self, pages: impl IntoIterator<Item = (&'a [Record<'a>], &'a Bytes)>) -> Result<(), Error> {
         let mut latest = BTreeMap::new();
-        for record in records {
-            let keys = record.keys.as_bytes();
-            latest.insert(self.source.key_of("GetRecords", keys, &self.description.key_names)?, record);
+        for (records, body) in pages {
+            for record in records {
+                let keys = record.keys.as_bytes();
+                latest.insert(self.source.key_of("GetRecords", keys, &self.description.key_names)?, (record, body));
+            }
         }
         let (mut writes, mut lookups) = (Vec::new(), Vec::new());
-        for (key, record) in latest {
+        for (key, (record, body)) in latest {
             match record.new_image {
                 _ if record.event_name == "REMOVE" => writes.push(Write::Delete(key)),
                 Some(item) => writes.push(Write::Put(body.slice_ref(item.as_bytes()))),
                 None => lookups.push(key),
             }
         }
-        self.target.write(&writes).await?;
+        let parts = writes.chunks(writes.len().div_ceil(WRITE_PARTS).max(1).next_multiple_of(BATCH_ITEMS_MAX));
+        try_join_all(parts.map(|part| self.target.write(part, &self.uncertain))).await?;
         try_join_all(lookups.chunks(BATCH_ITEMS_MAX).map(|keys| self.copy_current(keys))).await.map(drop)
     }
 
     /// Copies the current state of items, for records without a new image. That state may be newer than the record,
     /// but then a later record causes the item to be copied again.
-    async fn copy_current(&self, keys: &[Key]) -> Result<(), Error> {
+    pub(crate) async fn copy_current(&self, keys: &[Key]) -> Result<(), Error> {
         let _permit = self.follower.lookup_permits.acquire().await;
         let mut items = self.source.get(keys, &self.description.key_names).await?;
         let write = |key: &Key| items.remove(key).map_or_else(|| Write::Delete(key.clone()), Write::Put);
         let writes: Vec<Write> = keys.iter().map(write).collect();
-        self.target.write(&writes).await
+        self.target.write(&writes, &self.uncertain).await
     }
 
     /// Adds new shards to the checkpoint. Fails if the stream has ended, or if an unfinished shard is gone.
@@ -307,9 +363,10 @@ impl<C: Client> Migration<C> {
         awaits_children || !self.follower.absences.borrow().is_empty()
     }
 
-    /// Returns for how long all shards have returned only empty pages, or `None` if any may have unread records.
+    /// Returns for how long all shards have returned only empty pages, or `None` if the target may lack changes.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
-        if self.awaits_shards() || self.lag_ms() > IDLE_LAG_MAX_MS {
+        let has_work = self.checkpoint.borrow().spool.is_some() || self.uncertain.count() > 0;
+        if has_work || self.awaits_shards() || self.lag_ms() > IDLE_LAG_MAX_MS {
             return None;
         }
         let (checkpoint, idle) = (self.checkpoint.borrow(), self.follower.idle.borrow());
@@ -318,7 +375,8 @@ impl<C: Client> Migration<C> {
         checkpoint.stream.as_ref()?.unfinished().map(idle_time).min()?
     }
 
-    async fn wait_until_idle(&self) -> Result<(), Error> {
+    /// Waits until the stream has been idle for `Options::until_idle`, or forever.
+    pub(crate) async fn wait_until_idle(&self) -> Result<(), Error> {
         let Some(required) = self.options.until_idle else { return std::future::pending().await };
         loop {
             sleep(POLL_INTERVAL).await;

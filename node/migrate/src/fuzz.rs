@@ -21,6 +21,7 @@ pub fn parse_any(input: &[u8]) {
     Export::from_summary(input);
     parse_error(StatusCode::BAD_REQUEST, input);
     drop(serde_json::from_slice::<Checkpoint>(input));
+    drop(crate::spool::decode(input));
     drop(RecordsResponse::parse(input));
     let key_names = ["id".to_owned()];
     for item in ScanResponse::parse(input).map(|page| page.items).unwrap_or_default() {
@@ -31,10 +32,11 @@ pub fn parse_any(input: &[u8]) {
     let response: Value = serde_json::from_slice(input).unwrap_or_default();
     if let Some(description) = Description::parse(&response["Table"]) {
         description.create_request("copy");
+        drop(description.check_indexes(&description));
         description.default_read_capacity();
     }
     let mut listing = Listing::default();
     listing.add(&response["StreamDescription"]);
     StreamPosition::before_scan("", &listing, 0).update(&listing, u64::MAX);
-    StreamPosition::before_time("", &listing, 1).applied_until_ms();
+    StreamPosition::before_time("", &listing, 1).read_until_ms();
 }

@@ -12,10 +12,9 @@ use std::{
 };
 use tokio::time::timeout;
 
-/// This is much longer than a server's own deadline, so that a write that timed out does not take effect after its
-/// retry and a later write of the same item.
+/// This is much longer than a server's own deadline.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-const RESPONSE_BYTES_MAX: usize = 96 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 96 << 20;
 const CONTENT_TYPE: &str = "application/x-amz-json-1.0";
 
 /// Returns the wall time in milliseconds since the Unix epoch.

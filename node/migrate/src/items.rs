@@ -4,6 +4,7 @@ use crate::{
     Api, CallError, Client, Error, Table,
     budget::{PAGE_UNITS, UNIT_BYTES},
     table::Retries,
+    uncertain::UncertainWrites,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -36,6 +37,7 @@ pub fn key_of(item: &[u8], key_names: &[String]) -> Option<Key> {
     String::from_utf8(text).ok()
 }
 
+#[derive(Clone)]
 pub enum Write {
     Put(Bytes),
     Delete(Key),
@@ -215,7 +217,7 @@ impl<C: Client> Table<C> {
     }
 
     /// Applies writes with distinct keys, in any order. Returns when the table has acknowledged all of them.
-    pub(crate) async fn write(&self, writes: &[Write]) -> Result<(), Error> {
+    pub(crate) async fn write(&self, writes: &[Write], uncertain: &UncertainWrites) -> Result<(), Error> {
         let (mut batches, mut start, mut bytes) = (Vec::new(), 0, 0);
         for (index, write) in writes.iter().enumerate() {
             let end = index + 1;
@@ -225,16 +227,17 @@ impl<C: Client> Table<C> {
                 (start, bytes) = (end, 0);
             }
         }
-        stream::iter(batches).map(|batch| self.write_batch(batch)).buffer_unordered(PAGE_WRITES_MAX).try_collect().await
+        let requests = stream::iter(batches).map(|batch| self.write_batch(batch, uncertain));
+        requests.buffer_unordered(PAGE_WRITES_MAX).try_collect().await
     }
 
-    async fn write_batch(&self, batch: &[Write]) -> Result<(), Error> {
+    async fn write_batch(&self, batch: &[Write], uncertain: &UncertainWrites) -> Result<(), Error> {
         const OPERATION: &str = "BatchWriteItem";
         let _permit = self.write_permits.acquire().await;
         let mut request = self.write_request(batch.iter().map(Write::parts));
         let (mut sent, mut retries) = (batch.len(), Retries::default());
         loop {
-            let body = self.call(Api::DynamoDb, OPERATION, request).await?;
+            let body = self.call_watched(OPERATION, request.into(), || uncertain.begin(batch)).await?;
             let left = self.parsed(OPERATION, unprocessed_writes(&body))?;
             if left.is_empty() {
                 return Ok(());

@@ -1,10 +1,10 @@
 //! The logic of `stator migrate`: copies a table from any DynamoDB endpoint, follows its stream, and compares the two
 //! tables.
 //!
-//! A [`Migration`] has three steps, which never overlap:
+//! A [`Migration`] has three steps:
 //!
 //! 1. It records a position in the source's stream.
-//! 2. It copies the items, with a strongly consistent scan or from an export.
+//! 2. It copies the items, with a strongly consistent scan or from an export. Meanwhile it spools the stream to disk.
 //! 3. It applies every stream record after the position, parent shards before their children.
 //!
 //! The copy has no single point in time, but each copied item is at least as new as the position. If an item has
@@ -27,9 +27,11 @@ mod migration;
 mod prepare;
 mod settings;
 mod shards;
+mod spool;
 mod table;
 #[cfg(test)]
 mod tests;
+mod uncertain;
 mod verify;
 
 pub use client::{Api, CallError, Client};
@@ -38,5 +40,7 @@ pub use error::{Error, Side};
 pub use https::{Endpoint, HttpsClient, wall_ms};
 pub use migration::{Migration, Options, Phase, Status};
 pub use prepare::Export;
+pub use spool::free_bytes;
 pub use table::Table;
+pub use uncertain::LATE_WRITE_DELAY_MAX;
 pub use verify::{Difference, Report, Verification};

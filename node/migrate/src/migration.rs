@@ -9,6 +9,8 @@ use crate::{
     items::{Scan, Write},
     prepare, settings,
     shards::{HOUR_MS, RETENTION_MS},
+    spool::{self, Spool},
+    uncertain::UncertainWrites,
 };
 use futures::future::try_join_all;
 use std::{
@@ -26,7 +28,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between checks while a shard is missing from the stream's listing.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// The lag at which the operator is warned. The position is at the start of shards that were up to four hours old.
+/// The age of the unread records at which the operator is warned.
+/// The first position is at the start of shards that were up to four hours old.
 const LAG_WARNING_MS: u64 = 20 * HOUR_MS;
 /// The copy has to run for this long before its rate is used for estimates.
 const RATE_SAMPLE_MIN: Duration = Duration::from_secs(10);
@@ -48,6 +51,8 @@ pub struct Options {
     pub checkpoint_folder: PathBuf,
     /// Returns the wall time in milliseconds since the Unix epoch.
     pub clock: fn() -> u64,
+    /// Returns the bytes that are available on a folder's file system.
+    pub free_bytes: fn(&Path) -> u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +72,13 @@ pub struct Status {
     pub phase: Phase,
     pub copied_items: u64,
     pub applied_records: u64,
-    /// Whether the stream may drop changes before they are applied, at the current rate.
+    /// The size of the changes that wait on disk.
+    pub spooled_bytes: u64,
+    /// Whether the stream is not being read, for lack of disk space.
+    pub is_spool_full: bool,
+    /// The number of items that will be copied again, because a failed write of theirs may still take effect.
+    pub uncertain_items: u64,
+    /// Whether the stream may drop changes before they are read, at the current rate.
     pub may_outlast_stream: bool,
     /// A recent error, after which the request was retried.
     pub recent_error: Option<String>,
@@ -82,6 +93,8 @@ pub struct Migration<C> {
     file: CheckpointFile,
     pub(crate) checkpoint: RefCell<Checkpoint>,
     pub(crate) follower: Follower,
+    pub(crate) spool: Spool,
+    pub(crate) uncertain: UncertainWrites,
     /// Serialises the checks, so that an older listing never replaces a newer one.
     checking: Mutex<()>,
     /// When this process began, and how many items had been copied by then.
@@ -112,6 +125,9 @@ impl<C: Client> Migration<C> {
             None => prepare::start(&source, &description, &target, &options).await?,
         };
         file.save(&checkpoint)?;
+        spool::remove_abandoned(&options.checkpoint_folder);
+        let spool = Spool::open(&file.path, checkpoint.spool.as_ref(), options.free_bytes)?;
+        let uncertain = UncertainWrites::new(&description.key_names, options.clock, checkpoint.uncertain.clone());
         let migration = Migration {
             source,
             target,
@@ -122,10 +138,12 @@ impl<C: Client> Migration<C> {
             started: (Instant::now(), checkpoint.copied_items),
             checkpoint: RefCell::new(checkpoint),
             follower: Follower::default(),
+            spool,
+            uncertain,
             checking: Mutex::new(()),
             is_resumed,
         };
-        migration.check().await?;
+        migration.check().await.inspect_err(|error| migration.spool.remove_after(error))?;
         Ok(migration)
     }
 
@@ -136,6 +154,11 @@ impl<C: Client> Migration<C> {
 
     pub fn checkpoint_path(&self) -> &Path {
         &self.file.path
+    }
+
+    /// Returns the folder in which the stream's records wait until the copy is complete, if they still do.
+    pub fn spool_path(&self) -> Option<&Path> {
+        self.checkpoint.borrow().spool.map(|_| &*self.spool.folder)
     }
 
     /// Returns whether an export has yet to be copied.
@@ -160,26 +183,46 @@ impl<C: Client> Migration<C> {
     pub async fn run(&self, import: impl Future<Output = Result<u64, Error>>) -> Result<(), Error> {
         let work = async {
             self.copy(import).await?;
-            if self.options.copy_only { Ok(()) } else { self.follow().await }
+            if self.options.copy_only {
+                return Ok(());
+            }
+            self.drain_spool().await?;
+            self.wait_until_idle().await
         };
         let result = tokio::select! {
             biased;
             error = self.check_periodically() => Err(error),
             error = self.save_periodically() => Err(error),
+            error = self.copy_uncertain_items() => Err(error),
+            error = self.read_shards(), if !self.options.copy_only => Err(error),
             result = work => result,
         };
         let saved = self.save();
-        result.and(saved)
+        result.inspect_err(|error| self.spool.remove_after(error)).and(saved)
     }
 
+    /// Saves the checkpoint for a process that is about to end, and will not see the responses to its writes.
     pub fn save(&self) -> Result<(), Error> {
-        self.file.save(&self.checkpoint.borrow())
+        self.save_with(Duration::ZERO)
+    }
+
+    pub(crate) fn save_progress(&self) -> Result<(), Error> {
+        self.save_with(SAVE_INTERVAL)
+    }
+
+    /// Saves the checkpoint. Writes that have been waiting for `waiting_min` are saved as uncertain.
+    fn save_with(&self, waiting_min: Duration) -> Result<(), Error> {
+        let mut checkpoint = self.checkpoint.borrow_mut();
+        checkpoint.uncertain = self.uncertain.to_save(waiting_min);
+        checkpoint.spool.iter().try_for_each(|extent| self.spool.sync(extent))?;
+        self.file.save(&checkpoint)?;
+        self.spool.release(checkpoint.spool.as_ref())
     }
 
     async fn save_periodically(&self) -> Error {
         loop {
             sleep(SAVE_INTERVAL).await;
-            if let Err(error) = self.save() {
+            if let Err(error) = self.save_progress() {
                 return error;
             }
         }
@@ -205,14 +248,15 @@ impl<C: Client> Migration<C> {
         let target = self.target.describe_same(&self.target_description.id).await?;
         prepare::check_target_is_passive(&self.target, &target).await?;
         self.check_indexes(&source, &target)?;
+        source.check_indexes(&target)?;
         let Some(arn) = self.checkpoint.borrow().stream.as_ref().map(|stream| stream.arn.clone()) else {
             return Ok(());
         };
         if source.stream_arn() != Some(arn.as_str()) {
             return Err(Error::StreamReplaced);
         }
-        if !self.checkpoint.borrow().is_copied && self.lag_ms() > RETENTION_MS {
-            return Err(Error::Trimmed("the copy began too long ago".to_owned()));
+        if !self.checkpoint.borrow().is_copied && self.unread_ms() > RETENTION_MS {
+            return Err(Error::Trimmed("the migration was stopped, or its spool was full, for too long".to_owned()));
         }
         self.list_shards(&arn).await
     }
@@ -241,9 +285,12 @@ impl<C: Client> Migration<C> {
             let segments = self.checkpoint.borrow().segments.len();
             try_join_all((0..segments).map(|segment| self.copy_segment(segment, segments))).await?;
         }
+        if self.options.copy_only {
+            self.uncertain.wait_until_empty().await;
+        }
         self.check().await?;
         self.checkpoint.borrow_mut().is_copied = true;
-        self.save()
+        self.save_progress()
     }
 
     async fn copy_segment(&self, segment: usize, segments: usize) -> Result<(), Error> {
@@ -252,7 +299,8 @@ impl<C: Client> Migration<C> {
         (scan.after, scan.is_finished) = (saved.after, saved.is_finished);
         while let Some(items) = scan.next_page().await? {
             let writes: Vec<Write> = items.into_iter().map(Write::Put).collect();
-            self.target.write(&writes).await?;
+            self.uncertain.wait_for_room().await;
+            self.target.write(&writes, &self.uncertain).await?;
             let mut checkpoint = self.checkpoint.borrow_mut();
             checkpoint.segments[segment] = Segment { after: scan.after.clone(), is_finished: scan.is_finished };
             checkpoint.copied_items += writes.len() as u64;
@@ -262,8 +310,14 @@ impl<C: Client> Migration<C> {
 
     /// Returns the age of the oldest change that may be missing from the target, or 0 without a stream.
     pub(crate) fn lag_ms(&self) -> u64 {
+        let spool = self.checkpoint.borrow().spool;
+        self.unread_ms().max(spool.map_or(0, |extent| (self.options.clock)().saturating_sub(extent.since_ms)))
+    }
+
+    /// Returns the age of the oldest change that may not have been read from the stream, or 0 without a stream.
+    fn unread_ms(&self) -> u64 {
         let checkpoint = self.checkpoint.borrow();
-        checkpoint.stream.as_ref().map_or(0, |stream| (self.options.clock)().saturating_sub(stream.applied_until_ms()))
+        checkpoint.stream.as_ref().map_or(0, |stream| (self.options.clock)().saturating_sub(stream.read_until_ms()))
     }
 
     pub fn status(&self) -> Status {
@@ -277,11 +331,16 @@ impl<C: Client> Migration<C> {
         } else {
             (self.idle_time().map_or(Phase::Following { lag }, |idle| Phase::Idle { idle }), None)
         };
-        let expected_lag = lag.saturating_add(remaining.unwrap_or_default());
+        let is_spool_full = self.is_spool_full();
+        let pause = remaining.filter(|_| is_spool_full).unwrap_or_default();
+        let expected_lag = Duration::from_millis(self.unread_ms()).saturating_add(pause);
         Status {
             phase,
             copied_items: checkpoint.copied_items,
             applied_records: checkpoint.applied_records,
+            spooled_bytes: checkpoint.spool.map_or(0, |extent| extent.bytes),
+            is_spool_full,
+            uncertain_items: self.uncertain.count() as u64,
             may_outlast_stream: checkpoint.stream.is_some() && expected_lag > Duration::from_millis(LAG_WARNING_MS),
             recent_error: self.source.recent_error().or_else(|| self.target.recent_error()),
         }

@@ -6,7 +6,9 @@ use crate::{
     description::Description,
     settings::ttl_attribute,
     shards::{Listing, RETENTION_MS, StreamPosition},
+    spool::Extent,
     table::Retries,
+    uncertain::UncertainKeys,
 };
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -134,7 +136,9 @@ pub async fn start<C: Client>(
         version: VERSION,
         source_id: description.id.clone(),
         indexes: description.indexes(),
+        spool: stream.as_ref().map(|stream| Extent::new(stream.read_until_ms())),
         stream,
+        uncertain: UncertainKeys::new(),
         export_ms: options.export.as_ref().map(|export| export.time_ms),
         segments: vec![Segment::default(); options.segments],
         is_copied: false,

@@ -9,9 +9,7 @@ use serde_json::{Value, json};
 /// Returns one line for each setting that the source has, or may have, and that the operator has to apply by hand.
 pub async fn not_copied<C: Client>(table: &Table<C>, source: &Description, target: &Description) -> Vec<String> {
     let mut lines = in_description(source);
-    let copied = target.indexes();
-    let missing = source.indexes().into_iter().filter(|(name, keys)| copied.get(name) != Some(keys));
-    lines.extend(missing.map(|(name, _)| format!("the index {name}")));
+    lines.extend(source.missing_indexes(target).iter().map(|name| format!("the index {name}")));
 
     let (by_name, by_arn) = (json!({ "TableName": table.name }), json!({ "ResourceArn": source.arn() }));
     for (setting, operation, request) in [

@@ -64,7 +64,7 @@ impl Listing {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ShardPosition {
     parent: Option<String>,
-    /// The sequence number of the last record that was applied. With `None`, the shard is read from its start.
+    /// The sequence number of the last record that was applied or spooled. With `None`, reading begins at the start.
     pub after: Option<String>,
     /// The records that the target still needs from this shard are no older than this time.
     pub since_ms: u64,
@@ -142,8 +142,8 @@ impl StreamPosition {
         parent.map_or(0, |parent| parent.since_ms).max(shard.since_ms)
     }
 
-    /// Returns the time before which all changes have been applied.
-    pub fn applied_until_ms(&self) -> u64 {
+    /// Returns the time before which all changes have been applied or spooled.
+    pub fn read_until_ms(&self) -> u64 {
         self.readable().map(|(_, shard)| self.since_ms(shard)).min().unwrap_or(self.listed_ms)
     }
 

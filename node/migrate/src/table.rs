@@ -1,6 +1,6 @@
 //! A table at an endpoint: requests with retries, and the operations on its description.
 
-use crate::{Api, CallError, Client, Error, Side, budget::Budget, description::Description};
+use crate::{Api, CallError, Client, Error, Side, budget::Budget, description::Description, uncertain::Attempt};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use stator_backoff::Backoff;
@@ -64,6 +64,29 @@ impl<C: Client> Table<C> {
         let (body, mut retries) = (body.into(), Retries::default());
         loop {
             match self.client.call(api, operation, body.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(error) => self.before_retry(operation, error, &mut retries).await?,
+            }
+        }
+    }
+
+    /// Like [`Table::call`], for a write. `begin` registers each attempt, so that one without an outcome is remembered.
+    pub(crate) async fn call_watched<'a>(
+        &self,
+        operation: &'static str,
+        body: Bytes,
+        begin: impl Fn() -> Attempt<'a>,
+    ) -> Result<Bytes, Error> {
+        let mut retries = Retries::default();
+        loop {
+            let attempt = begin();
+            let result = self.client.call(Api::DynamoDb, operation, body.clone()).await;
+            if result.as_ref().is_err_and(CallError::has_unknown_outcome) {
+                drop(attempt)
+            } else {
+                attempt.finish()
+            }
+            match result {
                 Ok(response) => return Ok(response),
                 Err(error) => self.before_retry(operation, error, &mut retries).await?,
             }

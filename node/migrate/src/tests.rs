@@ -4,6 +4,9 @@ mod copy;
 mod fake;
 mod faults;
 mod follow;
+mod indexes;
+mod late_writes;
+mod spool;
 mod verify;
 
 use crate::{Error, Migration, Options, Phase, Side, Table, shards::HOUR_MS};
@@ -36,6 +39,7 @@ impl Fixture {
             export: None,
             checkpoint_folder: folder.path().to_owned(),
             clock: now_ms,
+            free_bytes: |_| u64::MAX,
         };
         Fixture { source, target, options, _folder: folder }
     }

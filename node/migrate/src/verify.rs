@@ -43,6 +43,8 @@ pub struct Report {
     pub differences: BTreeMap<String, Difference>,
     /// The number of further differing items, whose keys were not kept.
     pub unlisted_differences: u64,
+    /// The source's global and vector indexes that the target lacks.
+    pub missing_indexes: Vec<String>,
 }
 
 /// A comparison of two tables. It changes neither.
@@ -58,8 +60,8 @@ pub struct Verification<C> {
 }
 
 impl<C: Client> Verification<C> {
-    /// Fails unless both tables exist and have the same key schema. Uses only the segments and the read capacity of
-    /// `options`.
+    /// Fails unless both tables exist and have the same key schema, and their indexes fit. Uses only the segments and
+    /// the read capacity of `options`.
     pub async fn open(mut source: Table<C>, target: Table<C>, options: &Options) -> Result<Verification<C>, Error> {
         let (description, target_description) = (source.describe_existing().await?, target.describe_existing().await?);
         description.check_target(&target_description)?;
@@ -92,9 +94,10 @@ impl<C: Client> Verification<C> {
         for _ in 0..RECHECKS {
             self.recheck().await?;
         }
-        self.source.describe_same(&self.description.id).await?;
-        self.target.describe_same(&self.target_id).await?;
-        Ok(self.report.take())
+        let source = self.source.describe_same(&self.description.id).await?;
+        let target = self.target.describe_same(&self.target_id).await?;
+        source.check_indexes(&target)?;
+        Ok(Report { missing_indexes: source.missing_indexes(&target), ..self.report.take() })
     }
 
     /// Returns the bucket of a key, and the hash that the key contributes to it.

@@ -19,6 +19,7 @@ use stator_import::FileReadError;
 use stator_server::error::ServerError;
 use std::{path::PathBuf, process::ExitCode};
 use table::{KeyColumn, Table};
+use tokio::time::{Instant, sleep_until};
 use writer::Writer;
 
 /// The import aborts after this many errors if no item has been written, because the file evidently does not match the
@@ -95,7 +96,7 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
 
 pub async fn run(arguments: ImportArgs) -> Result<ExitCode, ServerError> {
     let files = files::find(&arguments.files)?;
-    let checkpoint = import(&arguments, &files, DynamoDb::for_target(&arguments.target).await?).await?;
+    let (checkpoint, _) = import(&arguments, &files, DynamoDb::for_target(&arguments.target).await?).await?;
     output::line(&format!("{} written to {}", items_were(checkpoint.items), arguments.table));
     if checkpoint.errors > 0 {
         output::line(&format!("{}: some records were not imported", text::counted(checkpoint.errors, "errors")));
@@ -104,10 +105,15 @@ pub async fn run(arguments: ImportArgs) -> Result<ExitCode, ServerError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Imports files into an existing table, and returns the number of items. Fails if any record is rejected.
+/// Imports files into an existing table, and returns the number of items. Fails if any record is rejected. Afterwards
+/// no write of the import can still arrive, so the caller may change the items.
 pub async fn import_all(paths: Vec<PathBuf>, table: &str, client: DynamoDb) -> Result<u64, ServerError> {
     let arguments = ImportArgs { files: paths, table: table.to_owned(), ..ImportArgs::default() };
-    match import(&arguments, &files::find(&arguments.files)?, client).await? {
+    let (checkpoint, uncertain_until) = import(&arguments, &files::find(&arguments.files)?, client).await?;
+    if let Some(until) = uncertain_until {
+        sleep_until(until).await;
+    }
+    match checkpoint {
         Checkpoint { errors: 0, items, .. } => Ok(items),
         Checkpoint { errors, .. } => Err(ServerError::Administration(format!(
             "{}, listed above. Fix the cause, and run the same command again",
@@ -116,8 +122,12 @@ pub async fn import_all(paths: Vec<PathBuf>, table: &str, client: DynamoDb) -> R
     }
 }
 
-/// Imports the files, or resumes their import. Returns the final counts.
-async fn import(arguments: &ImportArgs, files: &[File], mut client: DynamoDb) -> Result<Checkpoint, ServerError> {
+/// Imports the files, or resumes their import. Returns the final counts, and [`Writer::uncertain_until`].
+async fn import(
+    arguments: &ImportArgs,
+    files: &[File],
+    mut client: DynamoDb,
+) -> Result<(Checkpoint, Option<Instant>), ServerError> {
     let table = Table::find_or_create(&mut client, &arguments.table, &arguments.key).await?;
     let mut progress = Progress::start(arguments, &table, files);
     let mut writer = Writer::new(&client, &table);
@@ -128,7 +138,7 @@ async fn import(arguments: &ImportArgs, files: &[File], mut client: DynamoDb) ->
         }
     }
     table.check_not_replaced(&mut client).await?;
-    Ok(progress.finish())
+    Ok((progress.finish(), writer.uncertain_until()))
 }
 
 /// Formats a count with its verb, such as "1 item was" or "2 items were".

@@ -9,7 +9,7 @@ use crate::output;
 use clap::Args;
 use connect::Connections;
 use stator_admin_common::text;
-use stator_migrate::{Error, Export, HttpsClient, Migration, Options, Phase, Verification, wall_ms};
+use stator_migrate::{Error, Export, HttpsClient, Migration, Options, Phase, Verification, free_bytes, wall_ms};
 use stator_server::{error::ServerError, settings::time::duration};
 use std::{
     path::{Path, PathBuf},
@@ -67,7 +67,8 @@ pub struct MigrateArgs {
     /// Number of segments to scan in parallel, up to 16
     #[arg(long, default_value = "8", value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=16))]
     segments: u8,
-    /// Directory for the checkpoint [default: ~/.local/state/stator/migrations]
+    /// Directory for the checkpoint, and for the changes that arrive during the copy
+    /// [default: ~/.local/state/stator/migrations]
     #[arg(long, value_name = "DIR")]
     checkpoint_dir: Option<PathBuf>,
 }
@@ -84,6 +85,7 @@ pub async fn run(arguments: MigrateArgs) -> Result<ExitCode, ServerError> {
         export: arguments.export.as_deref().map(read_export).transpose()?,
         checkpoint_folder: arguments.checkpoint_dir.clone().or_else(default_folder).ok_or_else(no_home)?,
         clock: wall_ms,
+        free_bytes,
     };
     let connections = Connections::new(&arguments.endpoints).await?;
     let target_table = arguments.target_table.as_ref().unwrap_or(&arguments.table);

@@ -33,6 +33,8 @@ pub struct DynamoDb {
     /// Whether a node has ever responded. Until then, connection errors are not retried, because a wrong address is
     /// more likely than a restart.
     has_answered: bool,
+    /// Whether an attempt has failed with a server error or without a response, so that it may still take effect.
+    has_unknown_outcome: bool,
 }
 
 pub struct Refusal {
@@ -78,13 +80,13 @@ impl DynamoDb {
             Some(url) => (url, region().unwrap_or_else(|| remote::REGION.to_owned())),
             None => endpoint(&mut connect(&target.local).await?).await?,
         };
-        Ok(DynamoDb { remote: Arc::new(Remote::new(&url, region)?), has_answered: false })
+        Ok(DynamoDb { remote: Arc::new(Remote::new(&url, region)?), has_answered: false, has_unknown_outcome: false })
     }
 
     /// Creates a client with an explicit access key, for a node that is known to be running.
     pub fn with_key(url: &str, region: &str, key: KeyPair) -> Result<DynamoDb, ServerError> {
         let remote = Remote::new(url, region.to_owned())?.with_key(key);
-        Ok(DynamoDb { remote: Arc::new(remote), has_answered: true })
+        Ok(DynamoDb { remote: Arc::new(remote), has_answered: true, has_unknown_outcome: false })
     }
 
     /// Returns an IAM client with the same endpoint and credentials.
@@ -118,10 +120,17 @@ impl DynamoDb {
         }
     }
 
+    /// Returns whether an attempt since the last call has failed in a way that lets it take effect later.
+    pub fn take_unknown_outcome(&mut self) -> bool {
+        std::mem::take(&mut self.has_unknown_outcome)
+    }
+
     /// Sends one request without retrying it.
     pub async fn attempt(&mut self, operation: &str, body: Bytes, within: Duration) -> Result<Value, Refusal> {
         let sent = tokio::time::timeout(within, self.send(&format!("DynamoDB_20120810.{operation}"), body)).await;
-        match sent.unwrap_or_else(|_| Err("the request timed out".into())) {
+        let sent = sent.unwrap_or_else(|_| Err("the request timed out".into()));
+        self.has_unknown_outcome |= sent.as_ref().ok().is_none_or(|(status, _)| status.is_server_error());
+        match sent {
             // Treat an unparsable response as a failure, because it may have listed unprocessed items.
             Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(|error| Refusal {
                 name: String::new(),

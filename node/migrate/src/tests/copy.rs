@@ -71,12 +71,13 @@ async fn scan_stays_within_read_capacity() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_warns_before_the_copy_if_it_would_outlast_the_stream() {
+async fn status_warns_before_the_copy_if_it_would_outlast_the_stream_and_the_spool_has_no_space() {
     let mut fixture = Fixture::new(1);
     fixture.source.state().table["ItemCount"] = json!(1_000_000);
     fixture.source.state().table["TableSizeBytes"] = json!(4_096 * 100 * 24 * 3_600_u64);
-    for (read_capacity, expected) in [(100, true), (200, false)] {
+    for (read_capacity, has_space, expected) in [(100, false, true), (200, false, false), (100, true, false)] {
         fixture.options.read_capacity = Some(read_capacity);
+        fixture.options.free_bytes = if has_space { |_| u64::MAX } else { |_| 0 };
         assert_eq!(fixture.open().await.unwrap().status().may_outlast_stream, expected);
     }
 }

@@ -60,6 +60,8 @@ pub struct State {
     pub batch_limit: Option<usize>,
     /// For an operation, the exception with which it fails, and how many more times.
     pub faults: BTreeMap<&'static str, (&'static str, u64)>,
+    /// The message of the injected exceptions.
+    pub fault_message: &'static str,
     pub requests: Vec<(String, Value)>,
     next_id: u64,
 }
@@ -84,7 +86,7 @@ fn list(value: &Value) -> &[Value] {
 
 impl Fake {
     pub fn new(name: &'static str) -> Fake {
-        let state = Rc::new(RefCell::new(State { name, ..State::default() }));
+        let state = Rc::new(RefCell::new(State { name, fault_message: "injected", ..State::default() }));
         Fake { state, rng: Rc::new(RefCell::new(fastrand::Rng::with_seed(1))) }
     }
 
@@ -132,6 +134,11 @@ impl Fake {
         self.state().faults.insert(operation, (code, times));
     }
 
+    /// Executes a request that was received earlier.
+    pub fn execute(&self, operation: &str, request: &Value) {
+        self.state().handle(operation, request).unwrap();
+    }
+
     pub fn requests(&self, operation: &str) -> Vec<Value> {
         self.state().requests.iter().filter(|(name, _)| name == operation).map(|(_, body)| body.clone()).collect()
     }
@@ -150,7 +157,7 @@ impl Client for Fake {
         self.delay().await;
         result.map(|response| response.to_string().into()).map_err(|code| CallError {
             code: code.to_owned(),
-            message: "injected".to_owned(),
+            message: self.state().fault_message.to_owned(),
             is_transient: code == "InternalServerError",
         })
     }

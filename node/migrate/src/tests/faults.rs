@@ -163,3 +163,12 @@ async fn locked_or_damaged_checkpoint_is_refused() {
     drop(migration);
     assert_contains(&fixture.error().await, "damaged");
 }
+
+#[tokio::test(start_paused = true)]
+async fn table_above_the_capacity_quota_of_the_target_fails_at_once_and_names_the_flag() {
+    let fixture = Fixture::new(1);
+    fixture.target.fail("CreateTable", "LimitExceededException", 1);
+    fixture.target.state().fault_message =
+        "The requested ReadCapacityUnits, 50000, is above the per table maximum for the account in us-east-1";
+    assert_contains(&fixture.error().await, "with a higher --table-capacity-max");
+}

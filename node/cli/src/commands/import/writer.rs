@@ -1,13 +1,18 @@
 //! Writes records over several connections in parallel. Records with the same key use the same connection, so the last
-//! one wins.
+//! one wins. A request without a known outcome may take effect after its retry, so a later record with one of its keys
+//! waits until that is no longer possible.
 
 use super::table::Table;
 use crate::commands::connection::dynamodb::{DynamoDb, Refusal, Retries};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 use stator_import::Entry;
 use stator_item::json::{write_item_json, write_value_json};
+use stator_migrate::LATE_WRITE_DELAY_MAX;
 use stator_server::error::ServerError;
+use std::collections::BTreeMap;
+use tokio::time::{Instant, sleep_until};
 
 const CONNECTIONS: usize = 16;
 /// Maximum number of items in one BatchWriteItem request.
@@ -26,10 +31,32 @@ struct Put {
     item: Vec<u8>,
 }
 
+/// For the hash of each key whose write had an unknown outcome, the time until which that write may take effect.
+#[derive(Default)]
+struct UncertainKeys(BTreeMap<[u8; 32], Instant>);
+
+impl UncertainKeys {
+    fn add(&mut self, batch: &[Put]) {
+        let now = Instant::now();
+        self.0.retain(|_, until| *until > now);
+        self.0.extend(batch.iter().map(|put| (Sha256::digest(&put.key).into(), now + LATE_WRITE_DELAY_MAX)));
+    }
+
+    /// Waits until no earlier write can overwrite an item of the batch.
+    async fn wait_for(&self, batch: &[Put]) {
+        let until = |put: &Put| self.0.get(&<[u8; 32]>::from(Sha256::digest(&put.key))).copied();
+        if !self.0.is_empty()
+            && let Some(until) = batch.iter().filter_map(until).max()
+        {
+            sleep_until(until).await;
+        }
+    }
+}
+
 pub struct Writer<'t> {
     pub table: &'t Table,
     /// The connections, each with its pending batches.
-    connections: Vec<(DynamoDb, Vec<Vec<Put>>)>,
+    connections: Vec<(DynamoDb, Vec<Vec<Put>>, UncertainKeys)>,
     errors: Errors,
     records: usize,
     bytes: usize,
@@ -37,7 +64,7 @@ pub struct Writer<'t> {
 
 impl<'t> Writer<'t> {
     pub fn new(client: &DynamoDb, table: &'t Table) -> Writer<'t> {
-        let connections = (0..CONNECTIONS).map(|_| (client.clone(), Vec::new())).collect();
+        let connections = (0..CONNECTIONS).map(|_| (client.clone(), Vec::new(), UncertainKeys::default())).collect();
         Writer { table, connections, errors: Vec::new(), records: 0, bytes: 0 }
     }
 
@@ -55,7 +82,7 @@ impl<'t> Writer<'t> {
         self.table.keys.iter().filter_map(|name| item.get(name)).for_each(|part| write_value_json(part, &mut put.key));
         write_item_json(&item, &mut put.item);
         self.bytes += put.item.len();
-        let (_, batches) = &mut self.connections[crc32fast::hash(&put.key) as usize % CONNECTIONS];
+        let (_, batches, _) = &mut self.connections[crc32fast::hash(&put.key) as usize % CONNECTIONS];
         match batches.last_mut() {
             Some(batch) if batch.len() < BATCH_ITEMS_MAX && batch.iter().all(|other| other.key != put.key) => {
                 batch.push(put)
@@ -67,10 +94,14 @@ impl<'t> Writer<'t> {
     /// Writes all buffered records and returns the errors of those that were rejected.
     pub async fn flush(&mut self) -> Result<Errors, ServerError> {
         let table = &Value::from(self.table.name.as_str()).to_string();
-        let sent = self.connections.iter_mut().map(|(client, batches)| async move {
+        let sent = self.connections.iter_mut().map(|(client, batches, uncertain)| async move {
             let mut errors = Vec::new();
             for batch in std::mem::take(batches) {
+                uncertain.wait_for(&batch).await;
                 errors.extend(put_batch(client, table, &batch).await?);
+                if client.take_unknown_outcome() {
+                    uncertain.add(&batch);
+                }
             }
             Ok::<Errors, Refusal>(errors)
         });
@@ -79,6 +110,11 @@ impl<'t> Writer<'t> {
         errors.sort();
         (self.records, self.bytes) = (0, 0);
         Ok(errors)
+    }
+
+    /// Returns the time until which a write with an unknown outcome may take effect, if there was one.
+    pub fn uncertain_until(&self) -> Option<Instant> {
+        self.connections.iter().flat_map(|(_, _, uncertain)| uncertain.0.values()).copied().max()
     }
 }
 
@@ -126,4 +162,20 @@ async fn put_each(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<E
 
 fn is_item_error(refusal: &Refusal) -> bool {
     ["Validation", "ItemCollectionSize", "RequestEntityTooLarge"].iter().any(|name| refusal.name.starts_with(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn batch_waits_only_if_it_has_a_key_whose_earlier_write_may_still_arrive() {
+        let batch =
+            |keys: &[u8]| Vec::from_iter(keys.iter().map(|key| Put { index: 0, key: vec![*key], item: vec![] }));
+        let mut uncertain = UncertainKeys::default();
+        uncertain.add(&batch(&[1, 2]));
+        assert!(uncertain.wait_for(&batch(&[3, 4])).now_or_never().is_some());
+        assert!(uncertain.wait_for(&batch(&[3, 2])).now_or_never().is_none());
+    }
 }

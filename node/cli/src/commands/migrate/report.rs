@@ -1,22 +1,25 @@
 //! The output of `stator migrate`.
 
 use crate::output;
-use stator_admin_common::text;
+use stator_admin_common::{Size, text};
 use stator_migrate::{Difference, HttpsClient, Migration, Phase, Report, Status};
 use std::time::Duration;
 
 /// Maximum number of differing keys that `--verify` prints.
 const PRINTED_KEYS_MAX: usize = 100;
 
-pub const OUTLAST_WARNING: &str = "warning: this migration may outlast the 24 hours for which the source's stream \
-                                   keeps changes, and would then fail. Raise --read-capacity and --segments, or copy \
-                                   from an export with --export";
+pub const OUTLAST_WARNING: &str = "warning: the source's stream keeps changes for 24 hours, and may drop some before \
+                                   they are read. The migration would then fail. If the spool is full, free space on \
+                                   its disk, or raise --read-capacity and --segments";
 
 pub fn print_plan(migration: &Migration<HttpsClient>, settings_not_copied: &[String]) {
     let ([source, target], verb) = (migration.arns(), if migration.is_resumed { "Resuming" } else { "Starting" });
     output::line(&format!("{verb} the migration of {source} to {target}"));
     output::line(&format!("Read capacity: up to {} per second", text::counted(migration.read_capacity(), "units")));
     output::line(&format!("Checkpoint: {}", text::path(migration.checkpoint_path())));
+    if let Some(folder) = migration.spool_path() {
+        output::line(&format!("Spool for the changes during the copy: {}", text::path(folder)));
+    }
     output::line("Not copied; set these up at the cut-over:");
     settings_not_copied.iter().for_each(|setting| output::line(&format!("  {setting}")));
 }
@@ -35,7 +38,7 @@ pub fn with_error(text: String, error: Option<&str>) -> String {
 pub fn status_line(status: &Status) -> String {
     let (items, changes) =
         (text::counted(status.copied_items, "items"), text::counted(status.applied_records, "changes"));
-    let text = match status.phase {
+    let mut text = match status.phase {
         Phase::Copying { expected_items, remaining: Some(remaining) } => {
             format!("copying: {items} of about {}, {} left", text::count(expected_items), duration(remaining))
         }
@@ -43,6 +46,15 @@ pub fn status_line(status: &Status) -> String {
         Phase::Following { lag } => format!("following: {changes} applied, lag {}", duration(lag)),
         Phase::Idle { idle } => format!("following: {changes} applied, no new ones for {}", duration(idle)),
     };
+    if status.spooled_bytes > 0 {
+        text += &format!("; {} of changes spooled", Size(status.spooled_bytes));
+    }
+    if status.is_spool_full {
+        text += "; the spool is full";
+    }
+    if status.uncertain_items > 0 {
+        text += &format!("; {} to copy again after failed writes", text::counted(status.uncertain_items, "items"));
+    }
     with_error(text, status.recent_error.as_deref())
 }
 
@@ -65,6 +77,9 @@ pub fn summary(status: &Status) -> String {
 }
 
 pub fn print_differences(report: &Report) {
+    for name in &report.missing_indexes {
+        output::line(&format!("The target lacks the index {name}: add it at the cut-over"));
+    }
     if report.differences.is_empty() {
         return output::line(&format!("Both tables have the same {}", text::counted(report.source_items, "items")));
     }
@@ -96,10 +111,14 @@ mod tests {
             phase: Phase::Following { lag: Duration::from_secs(90) },
             copied_items: 1,
             applied_records: 2_000,
+            spooled_bytes: 0,
+            is_spool_full: false,
+            uncertain_items: 3,
             may_outlast_stream: false,
             recent_error: Some("GetRecords on the source: timed out".to_owned()),
         };
-        let expected = "following: 2,000 changes applied, lag 1m 30s; retrying GetRecords on the source: timed out";
+        let expected = "following: 2,000 changes applied, lag 1m 30s; 3 items to copy again after failed writes; \
+                        retrying GetRecords on the source: timed out";
         assert_eq!(status_line(&status), expected);
     }
 }
