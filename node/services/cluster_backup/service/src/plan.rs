@@ -125,7 +125,7 @@ impl Plan {
             let table = &settings.description;
             // An idle table had no barrier, so a later transaction can have an earlier time if a clock was behind.
             let needed_ms = at_ms.and_then(|at_ms| times.needed_ms(table.id, at_ms));
-            match find_table(store, table, needed_ms.unwrap_or(until_ms), lost).await {
+            match find_table(store, table, (needed_ms.unwrap_or(until_ms), until_ms), lost).await {
                 Ok(source) => {
                     let known_ms = times.tables.get(&table.id).map_or(0, |time| time.files_ms.min(until_ms));
                     latest_ms = latest_ms.max(source.at_ms).max(known_ms);
@@ -235,11 +235,11 @@ fn no_snapshot(location: &str, reason: NoSnapshot) -> ArchiveError {
 }
 
 /// Finds the latest intact state of `table` at or before `until_ms`. Never falls back to an earlier table of the same
-/// name. `lost` has the keys of the files that a copy has lost.
+/// name. The table has no change after `needed_ms`. `lost` has the keys of the files that a copy has lost.
 async fn find_table(
     store: &Store,
     table: &TableDescription,
-    until_ms: u64,
+    (needed_ms, until_ms): (u64, u64),
     lost: &[String],
 ) -> Result<TableSource, ArchiveError> {
     let name = table.name.as_str();
@@ -270,17 +270,18 @@ async fn find_table(
         let advice = "the archive has more than one history of it. See docs/operations/backups.md#choose-a-history";
         return Err(ArchiveError::Lost(advice.to_owned()));
     }
-    damage.retain(|(key, _)| best.as_ref().is_none_or(|best| best.until_ms < until_ms && !best.supersedes(key)));
+    damage.retain(|(key, _)| best.as_ref().is_none_or(|best| best.until_ms < needed_ms && !best.supersedes(key)));
     let damage = damage.pop().map(|(_, reason)| reason);
     let Some(found) = best else {
         return Err(ArchiveError::Lost(damage.unwrap_or_else(|| "it had no backup at that time".to_owned())));
     };
     store.chain_key(found.manifest.key.as_ref(), &found.key)?;
-    if until_ms < found.until_ms {
-        store.check_time(&found.manifest.folder(), until_ms).await?;
+    let at_ms = found.until_ms.min(needed_ms.max(found.from_ms));
+    if at_ms < found.until_ms {
+        store.check_time(&found.manifest.folder(), at_ms).await?;
     }
     Ok(TableSource {
-        at_ms: found.until_ms.min(until_ms),
+        at_ms,
         layout: restored_layout(&found.manifest),
         is_backup: found.manifest.backup.is_some(),
         chain: found.manifest.chain,

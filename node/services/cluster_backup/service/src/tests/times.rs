@@ -53,6 +53,8 @@ impl Bank {
             backup: None,
             parts: vec![part],
             successors: Vec::new(),
+            sizes: Default::default(),
+            generation: 0,
         };
         put(&self.store, &folder.manifest(None), manifest.encode()).await;
         folder.manifest(None)
