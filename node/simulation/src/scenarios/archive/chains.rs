@@ -21,6 +21,7 @@ use stator_assembly::AllSettings;
 use stator_backup_service::Settings;
 use stator_catalog::archive::{ArchiveChange, BackupState, ChainChange, ChainState, DAY_MS};
 use stator_dynamodb_api::Operation as Api;
+use stator_environment::Objects;
 use stator_workloads::{
     Answer,
     backup_wire::{BackupAnswer, BackupCall, RestoreSource},
@@ -213,7 +214,7 @@ pub(in crate::scenarios) fn compaction(seed: u64) -> ScenarioResult {
         let (arn, _) = fixture.backup(BackupCall::Create).await?;
         let (backup, backed_up) = (fixture.wait_available(&arn).await?, fixture.items.clone());
         let files = |fixture: &ArchiveFixture<'_>| Vec::from_iter(fixture.stores.archive.contents().into_keys());
-        let (first, mut first_files) = (fixture.chains()[0].id, Vec::new());
+        let (first, mut first_files) = (fixture.chains()[0].id, Vec::<String>::new());
         for day in 1..=7 {
             fixture.write(KEYS / 2).await?;
             match day {
@@ -234,6 +235,14 @@ pub(in crate::scenarios) fn compaction(seed: u64) -> ScenarioResult {
             fixture.check_restore(&RestoreSource::Time(fixture.window().await?.0 + 20_000), &expected).await?;
             if day == 4 {
                 fixture.check_restore(&backup, &backed_up).await?;
+                // Only the backup still uses the first base snapshot, so its loss must not break the chain.
+                for key in first_files.iter().filter(|key| key.contains("/copy-")) {
+                    fixture.stores.archive.delete(key).await.map_err(|error| error.to_string())?;
+                }
+                let name = fixture.start_restore(&backup).await?;
+                fixture
+                    .wait_until("the failure of the restore", |fixture| fixture.catalog().table(&name).is_none())
+                    .await?;
             }
         }
         fixture.check_restore(&RestoreSource::Latest, &fixture.items).await?;

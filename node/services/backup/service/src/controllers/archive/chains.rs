@@ -171,13 +171,13 @@ impl Chains {
     async fn write_manifest(&self, chain: &Chain, catalog: &Catalog) -> Result<u64, ArchiveError> {
         let archive = &self.0.archive;
         let table = catalog.table_by_id(chain.table).ok_or(Refusal::NoSuchTable)?;
-        let (parts, generation) = self.base_snapshot(chain).await?;
+        let (parts, from_ms, generation) = self.base_snapshot(chain).await?;
         let manifest = Manifest {
             table: TableDescription { tags: BTreeMap::new(), ..TableDescription::clone(table) },
             chain: chain.id,
             is_continuous: chain.is_continuous,
             key: chain.key.clone(),
-            from_ms: chain.from_ms,
+            from_ms,
             backup: None,
             parts,
             successors: Vec::new(),
@@ -190,8 +190,9 @@ impl Chains {
         Ok(table.version)
     }
 
-    /// Waits for the backup chain's base snapshot and returns its files and their generation.
-    async fn base_snapshot(&self, chain: &Chain) -> Result<(Vec<PartitionFiles>, u64), ArchiveError> {
+    /// Waits for the backup chain's base snapshot and returns its files, its earliest time and its generation. All
+    /// come from one manifest, because a compaction may have changed them since `chain` was read.
+    async fn base_snapshot(&self, chain: &Chain) -> Result<(Vec<PartitionFiles>, u64, u64), ArchiveError> {
         let archive = &self.0.archive;
         let (catalog, cursors) = archive.wait_until_archived((chain.table, chain.id), chain.from_ms).await?;
         let current = catalog.archive.chain(chain.table, chain.id).filter(|current| current.is_active());
@@ -200,7 +201,7 @@ impl Chains {
         if current.has_base_snapshot() && !is(Mutant::RewriteManifestFromSuccessors) {
             archive.check_chain_writable(chain).await?;
             let stored = archive.store.manifest(&Folder::from(chain).manifest(None)).await?;
-            return Ok((stored.parts, stored.generation));
+            return Ok((stored.parts, stored.from_ms, stored.generation));
         }
         let parts = cursors.into_iter().map(|(partition, cursor)| PartitionFiles {
             partition: partition.id.0,
@@ -210,7 +211,7 @@ impl Chains {
             base_files: cursor.files.iter().map(File::from).collect(),
             segments: Vec::new(),
         });
-        Ok((parts.collect(), 0))
+        Ok((parts.collect(), chain.from_ms, 0))
     }
 }
 

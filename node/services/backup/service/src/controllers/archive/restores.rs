@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use stator_archive::{Folder, Row};
 use stator_catalog::{
     Catalog, TableDescription,
-    archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
+    archive::{ArchiveChange, Chain, Restore, RestoreChange, RestoreProgress, RestoreSource},
     loading,
 };
 use stator_commands::Refusal;
@@ -142,10 +142,28 @@ impl Restores {
             RestoreSource::Backup(id) => catalog.archive.backup(id).map(|backup| (backup.table.id, backup.chain)),
             RestoreSource::Manifest { .. } => None,
         };
-        match chain {
-            Some(chain) => self.0.archive.break_if_damaged(chain, outcome).await,
-            None => outcome,
+        let Some(id) = chain else { return outcome };
+        let compacted = catalog.archive.chains.get(&id).filter(|chain| chain.compaction.generation > 0).cloned();
+        let damaged = match (&outcome, &restore.source) {
+            (Err(ArchiveError::File { key, .. }), RestoreSource::Backup(_)) => Some(key.clone()),
+            _ => None,
+        };
+        // An old backup may be the only user of a file. A missing segment shows as a gap to the next compaction.
+        if let Some((chain, key)) = compacted.zip(damaged)
+            && !self.is_used_by(&chain, &key).await?
+        {
+            return outcome;
         }
+        self.0.archive.break_if_damaged(id, outcome).await
+    }
+
+    /// Returns whether a restore of the backup chain's latest time reads the file `key`.
+    async fn is_used_by(&self, chain: &Chain, key: &str) -> Result<bool, ArchiveError> {
+        if chain.compaction.is_expired {
+            return Ok(false);
+        }
+        let found = self.0.archive.store.restorable(&Folder::from(chain).manifest(None)).await?;
+        Ok(found.is_some_and(|found| found.manifest.files().any(|(name, _)| name == key)))
     }
 }
 
