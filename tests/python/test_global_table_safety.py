@@ -219,7 +219,13 @@ def test_new_replica_has_its_sources_partitions_and_writes_wait_at_its_stream_qu
 
         for number in range(60):
             here.put_item(TableName="orders", Item={"h": {"S": str(number)}, "b": {"B": os.urandom(300_000)}})
-        wait_until(lambda: "does not accept writes" in warnings(home.node), 90, "the warning about the replica")
+
+        def is_refusing():
+            # The replica may have taken all those writes before it measured them.
+            here.put_item(TableName="orders", Item={"h": {"S": "later"}, "b": {"B": os.urandom(8)}})
+            return "does not accept writes" in warnings(home.node)
+
+        wait_until(is_refusing, 90, "the warning about the replica")
         assert "quota" in warnings(home.node)
 
         away.node.stop()
