@@ -276,7 +276,8 @@ fn start_services(
     stator_cluster::balance::set_probe(node, probe);
     let settings = node_settings.all_settings();
     let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
-    let archive = node_settings.stores.open(node, data, opened.rows.clone(), split_bytes, scale, &mut opened.registry);
+    let archive =
+        node_settings.stores.open(node, data, opened.rows.space().clone(), split_bytes, scale, &mut opened.registry);
     let (jsonata, for_jobs) = (Arc::new(Evaluators::new(&mut opened.registry)), functions.for_jobs());
     let workflows =
         stator_assembly::start(node, network.clone(), &settings, for_jobs, jsonata, &archive, &mut opened.registry);

@@ -17,7 +17,7 @@ use stator_catalog::AcceleratorView;
 use stator_catalog::TimeScale;
 use stator_cluster::Node;
 use stator_cluster_backup_service::ClusterBackup;
-use stator_environment::{Bucket, Buckets, ObjectError, Objects, Rows};
+use stator_environment::{Bucket, Buckets, ObjectError, Objects, Space};
 use stator_objects::{DataDisk, FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
 use std::{
     fs::{self, File},
@@ -105,12 +105,12 @@ impl ObjectStores {
     }
 
     /// Opens the node's handle to the backup archive and to the buckets for exports and imports. `data` is the data
-    /// directory, which has `rows`, and `split_bytes` is the size at which partitions split.
+    /// directory, whose disk has `space`, and `split_bytes` is the size at which partitions split.
     pub fn open(
         &self,
         node: &Arc<Node>,
         data: &Path,
-        rows: Arc<dyn Rows>,
+        space: Arc<Space>,
         split_bytes: u64,
         scale: TimeScale,
         registry: &mut Registry,
@@ -129,7 +129,7 @@ impl ObjectStores {
             keys: Keyring::new(&self.archive_keys),
             open_other: Arc::new(other),
             buckets: self.buckets(node),
-            temporary: temporary::temporary_files(data.to_owned(), Arc::downgrade(&rows)),
+            temporary: temporary::temporary_files(data.to_owned(), space),
             settings,
         };
         Archive::new(node, deps, registry)
