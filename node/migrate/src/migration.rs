@@ -10,6 +10,7 @@ use crate::{
     prepare, settings,
     shards::{HOUR_MS, RETENTION_MS},
     spool::{self, Spool},
+    table::CONCURRENT_WRITES_MAX,
     uncertain::UncertainWrites,
 };
 use futures::future::try_join_all;
@@ -199,6 +200,14 @@ impl<C: Client> Migration<C> {
         };
         let saved = self.save();
         result.inspect_err(|error| self.spool.remove_after(error)).and(saved)
+    }
+
+    /// Waits for the responses to the writes in flight, and lets no others start. This spares the next run from copying
+    /// their items again. [`Migration::run`] has to be polled meanwhile.
+    pub async fn stop_writing(&self) {
+        if let Ok(permits) = self.target.write_permits.acquire_many(CONCURRENT_WRITES_MAX).await {
+            permits.forget();
+        }
     }
 
     /// Saves the checkpoint for a process that is about to end, and will not see the responses to its writes.

@@ -15,7 +15,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// How long a retried error stays in the status. It is longer than any retry delay.
 const RECENT_ERROR_AGE_MAX: Duration = Duration::from_secs(10);
-const CONCURRENT_WRITES_MAX: usize = 32;
+pub(crate) const CONCURRENT_WRITES_MAX: u32 = 32;
 
 /// The source or the target of a migration.
 pub struct Table<C> {
@@ -54,7 +54,7 @@ impl<C: Client> Table<C> {
             side,
             name: name.to_owned(),
             budget: None,
-            write_permits: Semaphore::new(CONCURRENT_WRITES_MAX),
+            write_permits: Semaphore::new(CONCURRENT_WRITES_MAX as usize),
             recent_error: RefCell::new(None),
         }
     }

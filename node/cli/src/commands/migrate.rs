@@ -19,6 +19,8 @@ use std::{
 use tokio::signal::unix::{SignalKind, signal};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an interrupted migration waits for the responses to its last writes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// An interrupted migration has caught up only if the stream was idle for this long. Shorter pauses are common between
 /// the writes of a running application.
 const CAUGHT_UP_IDLE_MIN: Duration = Duration::from_secs(5);
@@ -153,6 +155,11 @@ async fn run_until_stopped(
             }
             result = &mut run => return result.map(|()| true).map_err(failed),
         }
+    }
+    tokio::select! {
+        biased;
+        _ = tokio::time::timeout(STOP_TIMEOUT, migration.stop_writing()) => {}
+        result = &mut run => return result.map(|()| true).map_err(failed),
     }
     migration.save().map(|()| false).map_err(failed)
 }

@@ -65,3 +65,21 @@ async fn copy_only_waits_for_a_write_with_an_unknown_outcome_but_not_for_a_throt
         assert_eq!(started.elapsed() >= LATE_WRITE_DELAY_MAX, waits, "{code}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn migration_that_stops_writing_before_it_ends_leaves_no_uncertain_items() {
+    let fixture = Fixture::new(1_000);
+    let migration = fixture.open().await.unwrap();
+    let stop = async {
+        while fixture.target.requests("BatchWriteItem").is_empty() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        migration.stop_writing().await;
+    };
+    tokio::select! {
+        biased;
+        () = stop => {}
+        result = run(&migration) => panic!("the migration ended: {result:?}"),
+    }
+    assert_eq!(migration.status().uncertain_items, 0);
+}
