@@ -26,6 +26,6 @@ def test_feature_pair_table_lists_each_pair_once_with_test_or_reason():
 def test_feature_pair_table_names_only_existing_tests():
     python = names_in("tests/**/test_*.py", r"^def (test_\w+)\(")
     rust = names_in("node/**/*.rs", r"#\[test\]\s+fn (\w+)\(")
-    scenarios = names_in("node/simulation/src/scenarios/list.rs", r'^ +[A-Z_]+ = "([\w-]+)",')
+    scenarios = names_in("node/simulation/src/scenarios/**/*.rs", r'^ +[A-Z_]+ = "([\w-]+)",')
     named = {name for _, _, cell in rows() for name in re.findall(r"`([^`]+)`", cell)}
     assert named and named - python - rust - scenarios == set()

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use stator_simulation::{
     faults::Kind,
     run::{Outcome, RunSettings, run},
-    scenarios::ALL,
+    scenarios,
     soak::{SoakSummary, describe, shrink_and_describe},
     swarm::weight,
 };
@@ -199,7 +199,8 @@ fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
 fn run_scenarios(names: &[String], jobs: usize, arguments: &Arguments) -> ExitCode {
     let range = arguments.first..arguments.first.saturating_add(arguments.seeds.unwrap_or(3));
     let seeds = arguments.seed.map_or_else(|| range.collect(), |seed| vec![seed]);
-    let selected = ALL.iter().filter(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name));
+    let selected =
+        scenarios::all().filter(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name));
     let mut all_passed = true;
     for scenario in selected {
         let started = Instant::now();
@@ -292,7 +293,7 @@ fn workload_names() -> clap::builder::PossibleValuesParser {
 
 /// Returns the parser for scenario names on the command line.
 fn scenario_names() -> clap::builder::PossibleValuesParser {
-    ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().into()
+    scenarios::all().map(|scenario| scenario.name).collect::<Vec<_>>().into()
 }
 
 fn workloads_named(workloads: &[String]) -> Vec<&'static str> {

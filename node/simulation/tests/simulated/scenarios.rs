@@ -1,6 +1,6 @@
 //! Checks that every scenario passes, and that each one reaches the situation that it is meant to test.
 
-use stator_simulation::scenarios::{ALL, Scenario};
+use stator_simulation::scenarios::{Scenario, all};
 use std::{
     iter,
     sync::atomic::{AtomicUsize, Ordering},
@@ -30,7 +30,7 @@ fn failures(scenario: &Scenario, seeds_min: u64) -> Vec<String> {
 fn assert_all_pass(seeds_min: u64) {
     let next = AtomicUsize::new(0);
     let work = || -> Vec<String> {
-        let scenarios = iter::from_fn(|| ALL.get(next.fetch_add(1, Ordering::Relaxed)));
+        let scenarios = iter::from_fn(|| all().nth(next.fetch_add(1, Ordering::Relaxed)));
         scenarios.flat_map(|scenario| failures(scenario, seeds_min)).collect()
     };
     let failures: Vec<String> = thread::scope(|scope| {
