@@ -163,7 +163,7 @@ def test_page_whose_file_is_missing_on_a_running_node_asks_for_a_reload(console,
     expect(page.get_by_role("alert")).to_contain_text("could not be loaded")
 
 
-def test_merge_is_disabled_with_the_reason_for_a_stream_but_not_for_its_index(console, tmp_path):
+def test_merge_is_offered_for_a_table_with_a_stream_and_for_its_index(console, tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--partitions", "2"))
     try:
         keys = [{"AttributeName": "id", "KeyType": "HASH"}]
@@ -172,14 +172,7 @@ def test_merge_is_disabled_with_the_reason_for_a_stream_but_not_for_its_index(co
         create_table(cluster.client(), "users")
         page = console.connect(cluster, "/cluster")
         merge = page.get_by_role("button", name="Merge")
-        partitions(page, "orders").first.check()
-        expect(merge).to_have_accessible_description(re.compile("has a stream"))
-        expect(merge).to_be_disabled()
-        console.check("cluster-no-merge")
-        console.click("Split")
-        expect(page.get_by_role("dialog")).to_contain_text("has a stream")
-        console.click("Cancel")
-        for owner in (r"orders\W.*by-id", "users"):
+        for owner in ("orders", r"orders\W.*by-id", "users"):
             partitions(page, owner).first.check()
             expect(merge).to_be_enabled()
     finally:

@@ -128,8 +128,8 @@ def test_status_marks_a_retired_partition_and_does_not_count_it(cluster, client,
     parent, *children = shards(streams, arn)
     assert [child["ParentShardId"] for child in children] == [parent["ShardId"]] * 2
     assert len(everything(streams, arn)) == len(ITEMS)
-    refusal = stator(node, "tables", "merge", table_name, exits=1)
-    assert "cannot merge partitions" in refusal and "stream" in refusal
+    stator(node, "tables", "merge", table_name)
+    assert {one["ParentShardId"] for one in shards(streams, arn)[3:]} == {child["ShardId"] for child in children}
     refusal = stator(node, "tables", "split", table_name, "--partition", retired["id"], exits=1)
     assert "it was split or merged" in refusal
 

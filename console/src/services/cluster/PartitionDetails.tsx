@@ -1,11 +1,10 @@
 import { Merge, Split, X } from "lucide-preact";
-import { useId, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { Partition, Replica } from "../../generated/stator/admin_pb.ts";
 import { Button } from "../../ui/controls.tsx";
 import { bytes, count, counted } from "../../ui/format.ts";
 import { Badge, type Column, DataTable, Properties } from "../../ui/layout.tsx";
 import { ResizeDialog } from "./dialogs.tsx";
-import { useMergeObstacle } from "./merging.ts";
 import type { Overview } from "./overview.ts";
 import { formatFractions, tokenFractions } from "./partitions.ts";
 import { type Group, groupState, ownerName, replicaState } from "./states.ts";
@@ -36,7 +35,6 @@ export function PartitionDetails({ overview, group, onResize, onClose }: Details
   const canSplit = group.table !== "" && !group.table.includes(":");
   const hasNeighbour = partition && (partition.firstToken > 0n || tokenFractions(partition)[1] < 1);
   const hasMerge = canSplit && hasNeighbour;
-  const [obstacle, obstacleId] = [useMergeObstacle(hasMerge ? group.table : undefined), useId()];
   const columns: Column<Replica>[] = [
     { title: "Replica on", cell: ({ node }) => `Node ${node}` },
     { title: "Role", cell: (replica) => replicaState(status, group, replica).label },
@@ -62,24 +60,13 @@ export function PartitionDetails({ overview, group, onResize, onClose }: Details
             </Button>
           )}
           {hasMerge && (
-            <Button
-              isSmall
-              icon={Merge}
-              disabled={obstacle !== undefined}
-              aria-describedby={obstacle && obstacleId}
-              onClick={() => onResize("Merge", partition)}
-            >
+            <Button isSmall icon={Merge} onClick={() => onResize("Merge", partition)}>
               Merge
             </Button>
           )}
           <Button isSmall variant="quiet" icon={X} aria-label="Close the details" onClick={onClose} />
         </div>
       </div>
-      {obstacle && (
-        <small id={obstacleId} class="muted">
-          {obstacle}
-        </small>
-      )}
       <div class="columns">
         {partition ? (
           <Properties

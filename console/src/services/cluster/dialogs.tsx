@@ -19,8 +19,7 @@ import {
 import { SelectField } from "../../ui/controls.tsx";
 import { FormDialog } from "../../ui/Dialog.tsx";
 import { dateTime, duration } from "../../ui/format.ts";
-import { Notice, toast } from "../../ui/states.tsx";
-import { useMergeObstacle } from "./merging.ts";
+import { toast } from "../../ui/states.tsx";
 
 interface ChangeProps {
   /** Called after the change has succeeded. */
@@ -41,7 +40,6 @@ function PermissionHint({ action }: { action: string }) {
 
 export function ResizeDialog(props: ChangeProps & { kind: "Split" | "Merge"; partition: Partition }) {
   const { kind, partition, onDone, onClose } = props;
-  const obstacle = useMergeObstacle(partition.table);
   const submit = async () => {
     const [table, index] = partition.table.split("/");
     const selection = { case: "partition", value: partition.id } as const;
@@ -61,11 +59,6 @@ export function ResizeDialog(props: ChangeProps & { kind: "Split" | "Merge"; par
           : "It merges with the next partition (or the previous, if it is last), after moving to the same nodes."}{" "}
         The table stays available.
       </p>
-      {obstacle && (
-        <Notice tone="warning" title={kind === "Split" ? "You cannot merge them back" : undefined}>
-          <p>{obstacle}</p>
-        </Notice>
-      )}
       <PermissionHint action={`${kind}Table`} />
     </FormDialog>
   );

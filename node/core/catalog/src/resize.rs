@@ -11,15 +11,18 @@ pub use change::ResizeChange;
 pub(crate) use change::{forget_lost, recover_successor, remove_table};
 
 use crate::{
-    Billing, Catalog, GlobalIndex, NodeState, PartitionDescription, SystemTable, TableDescription, TableStatus,
-    TimeToLive, decommission, loading::is_loading, placement,
+    Billing, Catalog, GlobalIndex, NodeState, PartitionDescription, StreamLabel, SystemTable, TableDescription,
+    TableStatus, TimeToLive, decommission, loading::is_loading, placement,
 };
 use serde::{Deserialize, Serialize};
-use stator_item::{PartitionId, TableId};
+use stator_item::{PartitionId, TableId, Token};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The number of partitions in a cluster at which splits are refused.
 pub const PARTITIONS_MAX: usize = 250_000;
+
+/// The number of open shards that merges may give one partition.
+const MERGED_SHARDS_MAX: usize = 16;
 
 /// A pending split or merge.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,6 +52,8 @@ pub(crate) struct ResizeState {
     plans: BTreeMap<PartitionId, Arc<ResizePlan>>,
     /// The successors of each retired partition that has not been deleted yet.
     retired: rpds::RedBlackTreeMapSync<(TableId, PartitionId), Vec<PartitionId>>,
+    /// The tokens at which merges have left a boundary between two shards of a table's enabled stream.
+    shard_boundaries: rpds::RedBlackTreeSetSync<(TableId, StreamLabel, Token)>,
 }
 
 /// A view of a catalog's pending resizes and retired partitions.
@@ -151,14 +156,25 @@ impl<'a> Resizes<'a> {
             || table.time_to_live.as_ref().is_some_and(TimeToLive::is_changing);
         let reason = if left.table != right.table || left.tokens.last.0.checked_add(1) != Some(right.tokens.first.0) {
             "only neighbouring partitions of one table can merge"
-        } else if left.table == table.id && !table.streams.is_empty() {
-            "its table has a stream, whose shards can have only one parent; a disabled stream expires after a day"
+        } else if self.merged_shards(left, right) > MERGED_SHARDS_MAX {
+            "the merged partition would have more than 16 open shards, whose readers all read its whole change log"
         } else if is_changing {
             "an index or the time to live of its table is changing; retry when that has finished"
         } else {
             return Ok(());
         };
         Err(reason.to_owned())
+    }
+
+    /// Returns the number of open shards that the successor of two partitions would have.
+    fn merged_shards(self, left: &PartitionDescription, right: &PartitionDescription) -> usize {
+        let Some(stream) = self.0.table_by_id(left.table).and_then(|table| table.stream()) else { return 0 };
+        let within = |partition: &PartitionDescription| {
+            let [first, last] =
+                [partition.tokens.first, partition.tokens.last].map(|at| (left.table, stream.label, at));
+            self.0.placement.resizes.shard_boundaries.range(first..=last).filter(|boundary| **boundary != first).count()
+        };
+        2 + within(left) + within(right)
     }
 
     fn check_source(self, id: PartitionId) -> Result<(&'a PartitionDescription, &'a TableDescription), String> {

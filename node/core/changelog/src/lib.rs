@@ -14,4 +14,4 @@ pub mod shard;
 pub use codec::{RecordError, decode_record, encode_record};
 pub use record::{ChangeKind, ChangeRecord, ChangedBy, HOPS_MAX};
 pub use sequence::{SequenceNumber, SequenceNumberError};
-pub use shard::{Lineage, LineageError, Shard, ShardClose, ShardId, ShardIdError, StreamSegment};
+pub use shard::{Lineage, LineageError, Shard, ShardClose, ShardId, ShardIdError, ShardRange, StreamSegment};

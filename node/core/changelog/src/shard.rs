@@ -6,6 +6,10 @@
 //!   has children;
 //! - sequence numbers increase from parent to child.
 
+mod ranges;
+
+pub use ranges::ShardRange;
+
 use crate::sequence::SequenceNumber;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
@@ -64,6 +68,8 @@ pub struct Shard {
     pub starting: SequenceNumber,
     /// The position and time at which the shard was closed, or `None` while it is open.
     pub closed: Option<ShardClose>,
+    /// After a merge, the parts that the Streams API [lists](Shard::listed) instead of this shard. Otherwise empty.
+    pub ranges: Vec<ShardRange>,
 }
 
 impl Shard {
@@ -161,12 +167,12 @@ impl Lineage {
 
     /// Opens a shard without a parent.
     pub fn open(&mut self, id: ShardId, starting: SequenceNumber) -> Result<(), LineageError> {
-        self.insert(Shard { id, parent: None, starting, closed: None })
+        self.insert(Shard { id, parent: None, starting, closed: None, ranges: Vec::new() })
     }
 
-    /// Opens a shard whose parent shard belongs to another partition.
-    pub fn open_child(&mut self, id: ShardId, parent: ShardId, starting: SequenceNumber) -> Result<(), LineageError> {
-        self.insert(Shard { id, parent: Some(parent), starting, closed: None })
+    /// Adds the [child](Shard::child) of shards that are closed or belong to other partitions.
+    pub fn open_child(&mut self, child: Shard) -> Result<(), LineageError> {
+        self.insert(child)
     }
 
     /// Atomically closes the shard `parent` and opens its children.
@@ -186,7 +192,13 @@ impl Lineage {
         }
         let mut after = self.clone();
         for (id, starting) in children {
-            after.insert(Shard { id: *id, parent: Some(parent), starting: *starting, closed: None })?;
+            after.insert(Shard {
+                id: *id,
+                parent: Some(parent),
+                starting: *starting,
+                closed: None,
+                ranges: Vec::new(),
+            })?;
         }
         for shard in after.shards.iter_mut().filter(|shard| shard.id == parent) {
             shard.closed = Some(closed);

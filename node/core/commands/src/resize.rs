@@ -53,8 +53,6 @@ pub struct ResizeStatus {
     pub phase: Phase,
     /// An encoding of the table settings that the partition has applied. Two sources merge only if theirs are equal.
     pub settings: Vec<u8>,
-    /// Whether the partition has applied a stream, which rules out a merge.
-    pub has_streams: bool,
 }
 
 /// A consumer of a retired partition's change log. As a command, it reads whether the partition is retired and the

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{KeySchema, StreamLabel, StreamView};
 use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardId, StreamSegment};
 use stator_format::first_version;
-use stator_item::PartitionId;
+use stator_item::{PartitionId, Token};
+use std::ops::RangeInclusive;
 
 /// Maximum number of records per read (AWS: GetRecords returns up to 1,000).
 pub const RECORDS_MAX: u64 = 1_000;
@@ -123,6 +124,8 @@ pub enum ArchivedQuery {
         view: StreamView,
         /// The shard's last record, if it is closed.
         ending: Option<SequenceNumber>,
+        /// The tokens of the shard's range, if one is read.
+        tokens: Option<RangeInclusive<Token>>,
     },
 }
 

@@ -176,11 +176,7 @@ impl Read for DescribeResize {
         let regions: Vec<_> = state.regions().map(|(region, _)| region).collect();
         let chains: Vec<_> = state.archive().chains.keys().collect();
         let settings = stator_format::encode_as(1, &(version, regions, chains, state.parts.regions.is_fenced()), 64);
-        read.prepared_reply = Some(Box::new(Reply::Resize(ResizeStatus {
-            phase: phase(state).clone(),
-            settings,
-            has_streams: state.has_streams(),
-        })));
+        read.prepared_reply = Some(Box::new(Reply::Resize(ResizeStatus { phase: phase(state).clone(), settings })));
     }
 
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {

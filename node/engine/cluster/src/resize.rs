@@ -71,11 +71,7 @@ async fn retire_first_source(node: &Node, plan: &ResizePlan) -> Result<(), Strin
             _ => return Err(cancelled()),
         }
         if plan.is_merge() {
-            let status = ask(node, source, DescribeResize).await.map_err(failed(source))?;
-            if status.has_streams {
-                return Err("a stream was enabled after the merge was planned".to_owned());
-            }
-            settings.push(status.settings);
+            settings.push(ask(node, source, DescribeResize).await.map_err(failed(source))?.settings);
         }
     }
     if settings.first() != settings.last() {

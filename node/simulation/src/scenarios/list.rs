@@ -288,6 +288,8 @@ scenarios! {
     STREAM_POSITIONS = "stream-positions", streams::stream_positions;
     /// A stream is listed, read and tailed while its partitions split, and until the parent shards have expired.
     STREAM_SPLIT = "stream-split", streams::split_stream;
+    /// A stream is listed, read and tailed after its partitions have merged and split again.
+    STREAM_MERGE = "stream-merge", streams::merge_stream;
     /// An isolated node misses a split, and is then asked for the child shards.
     STREAM_MISSED_SPLIT = "stream-missed-split", streams::missed_split;
     /// Two tails resume in a retired partition after it has been deleted. One of them had read all its records.
@@ -298,6 +300,8 @@ scenarios! {
     STREAM_PLAIN_ARCHIVE = "stream-plain-archive", streams::encrypted_without_archive_key;
     /// A partition splits while a slow function is behind. Mappings are then created, disabled and deleted.
     TRIGGER_SPLIT = "trigger-split", triggers::split_trigger;
+    /// Two partitions merge while a slow function is behind in one of them.
+    TRIGGER_MERGE = "trigger-merge", triggers::merge_trigger;
     /// A partition splits while a tumbling window is open.
     WINDOW_SPLIT = "window-split", triggers::split_window;
     /// A retired partition's shard expires while one mapping is disabled and the function of another keeps failing.

@@ -13,7 +13,7 @@ pub(super) use changes::{
 pub(super) use failures::{denied_destination, destinations, failing_calls, many_calls, own_destination};
 pub(super) use kinesis::{kinesis_destinations, kinesis_mapping_lifecycle};
 pub(super) use leadership::{call_delays_transfer, call_of_isolated_leader};
-pub(super) use splits::{expiry_after_split, split_trigger, split_window};
+pub(super) use splits::{expiry_after_split, merge_trigger, split_trigger, split_window};
 
 use super::{
     ScenarioResult,

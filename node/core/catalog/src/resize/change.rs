@@ -1,7 +1,9 @@
 //! The catalog changes that plan, finish and cancel resizes, and delete retired partitions.
 
 use super::{ResizePlan, Resizes};
-use crate::{Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, TokenRange, step::done_if};
+use crate::{
+    Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, StreamLabel, TokenRange, step::done_if,
+};
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId, TableId, Token};
 use std::{collections::BTreeMap, sync::Arc};
@@ -127,9 +129,25 @@ fn finish(catalog: &mut Catalog, plan: &ResizePlan) {
         // Insert the unchanged description, so that `changed_partitions` reports the retirement.
         catalog.placement.insert_partition(source);
     }
+    if let Some(right) = plan.sources.get(1).and_then(|id| catalog.partition(*id)).cloned() {
+        let label = catalog.table_by_id(right.table).and_then(|table| table.stream()).map(|stream| stream.label);
+        forget_shard_boundaries(catalog, right.table, label);
+        if let Some(label) = label {
+            catalog.placement.resizes.shard_boundaries.insert_mut((right.table, label, right.tokens.first));
+        }
+    }
     for successor in plan.successors.iter().cloned().map(Arc::new) {
         catalog.derived.routing.put(&successor);
         catalog.placement.insert_partition(successor);
+    }
+}
+
+/// Forgets the boundaries in the table's streams before `enabled`, or in all of them.
+fn forget_shard_boundaries(catalog: &mut Catalog, table: TableId, enabled: Option<StreamLabel>) {
+    let boundaries = &mut catalog.placement.resizes.shard_boundaries;
+    let earlier = (table, StreamLabel(0), Token::MIN)..(table, enabled.unwrap_or(StreamLabel(u64::MAX)), Token::MIN);
+    for boundary in boundaries.range(earlier).copied().collect::<Vec<_>>() {
+        boundaries.remove_mut(&boundary);
     }
 }
 
@@ -147,6 +165,7 @@ fn delete(catalog: &mut Catalog, id: PartitionId) -> Outcome {
 
 /// Removes the plans and the retired partitions of a deleted table or global index.
 pub(crate) fn remove_table(catalog: &mut Catalog, table: TableId) {
+    forget_shard_boundaries(catalog, table, None);
     catalog.placement.resizes.plans.retain(|_, plan| plan.successors.iter().all(|successor| successor.table != table));
     for id in Resizes(catalog).retired(table).map(|partition| partition.id).collect::<Vec<_>>() {
         catalog.placement.resizes.retired.remove_mut(&(table, id));

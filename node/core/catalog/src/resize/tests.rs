@@ -151,3 +151,23 @@ fn table_of_request_tokens_splits_and_needs_a_partition_for_each_node() {
         assert_eq!((ids.len() as u64, Resizes(&catalog).check_split(ids[0])), (expected, Ok(())));
     }
 }
+
+#[test]
+fn partitions_with_a_stream_merge_until_one_would_have_more_than_16_open_shards() {
+    let mut catalog = cluster(3);
+    let table = Box::new(TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") });
+    let create = Change::CreateTable { table, partitions: Some(17), tables_max: None, avoid: Vec::new() };
+    let Outcome::Table(table) = done(&mut catalog, create) else { panic!("expected a table") };
+    testing::ready(&mut catalog, table.id);
+    let merge_first = |catalog: &Catalog| {
+        let ids = routed(catalog, table.id);
+        Change::Resize(ResizeChange::PlanMerge { left: ids[0], right: ids[1] })
+    };
+    for _ in 0..15 {
+        let merge = merge_first(&catalog);
+        finish(&mut catalog, merge);
+    }
+    let merge = merge_first(&catalog);
+    assert!(reason(&mut catalog, merge).contains("more than 16 open shards"));
+    assert_eq!(Catalog::decode(&catalog.encode()).unwrap(), catalog);
+}

@@ -4,9 +4,9 @@ use super::{RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardRecords, StreamRecor
 use bytes::Bytes;
 use stator_catalog::{KeySchema, StreamView};
 use stator_changelog::{ChangeRecord, SequenceNumber};
-use stator_item::{Item, RowError, row, size};
+use stator_item::{Item, KeyPart, RowError, Token, row, size};
 use stator_rows::ReadError;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 /// Maximum number of stored bytes that one read scans. The limit on returned bytes is not enough, because the view type
 /// may omit most of a stored record.
@@ -16,6 +16,7 @@ const SCANNED_BYTES_MAX: usize = 8 << 20;
 pub struct PageBuilder<'a> {
     key: &'a KeySchema,
     view: StreamView,
+    tokens: Option<RangeInclusive<Token>>,
     records_max: usize,
     records: Vec<StreamRecord>,
     next: SequenceNumber,
@@ -24,16 +25,36 @@ pub struct PageBuilder<'a> {
 }
 
 impl<'a> PageBuilder<'a> {
-    /// Starts the page of `read`, in a stream with the type `view` on a table with the key schema `key`.
-    pub fn new(read: &ReadShard, key: &'a KeySchema, view: StreamView) -> PageBuilder<'a> {
+    /// Starts the page of `read`, in a stream with the type `view` on a table with the key schema `key`. With
+    /// `tokens`, it leaves out the records of all others.
+    pub fn new(
+        read: &ReadShard,
+        key: &'a KeySchema,
+        view: StreamView,
+        tokens: Option<RangeInclusive<Token>>,
+    ) -> PageBuilder<'a> {
         let records_max = read.records_max.clamp(1, RECORDS_MAX) as usize;
-        PageBuilder { key, view, records_max, records: Vec::new(), next: read.from, page_bytes: 0, scanned_bytes: 0 }
+        PageBuilder {
+            key,
+            view,
+            tokens,
+            records_max,
+            records: Vec::new(),
+            next: read.from,
+            page_bytes: 0,
+            scanned_bytes: 0,
+        }
     }
 
     /// Adds the next record if it fits, as the first always does. Returns `Break` once the page is full.
     pub fn push(&mut self, record: ChangeRecord, stored_bytes: usize) -> Result<ControlFlow<()>, ReadError> {
-        let record = stream_record(record, self.key, self.view)?;
         self.scanned_bytes += stored_bytes;
+        if self.leaves_out(&record)? {
+            self.next = record.sequence.next();
+            let is_full = self.scanned_bytes >= SCANNED_BYTES_MAX;
+            return Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) });
+        }
+        let record = stream_record(record, self.key, self.view)?;
         self.page_bytes += record.size_bytes;
         if !self.records.is_empty() && self.page_bytes > RECORDS_BYTES_MAX {
             return Ok(ControlFlow::Break(()));
@@ -42,6 +63,13 @@ impl<'a> PageBuilder<'a> {
         self.records.push(record);
         let is_full = self.records.len() >= self.records_max || self.scanned_bytes >= SCANNED_BYTES_MAX;
         Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    fn leaves_out(&self, record: &ChangeRecord) -> Result<bool, RowError> {
+        let image = record.new_image.as_ref().or(record.old_image.as_ref());
+        let Some((tokens, image)) = self.tokens.as_ref().zip(image) else { return Ok(false) };
+        let hash = row::get_item_attribute(image, &self.key.hash.name)?;
+        Ok(hash.as_ref().and_then(KeyPart::from_value).is_some_and(|hash| !tokens.contains(&Token::of(&hash))))
     }
 
     /// Returns the page. `ending` is the shard's last record if the shard is closed.

@@ -59,8 +59,11 @@ impl Read for ReadShard {
 }
 
 impl ReadState {
-    fn shard(&self, stream: StreamLabel, shard: ShardId) -> Option<(&Lineage, &Shard)> {
-        self.parts.streams.get(stream).and_then(|lineage| Some((lineage, lineage.get(shard)?)))
+    /// Returns the shard that has this id, or a range with it.
+    fn shard(&self, stream: StreamLabel, id: ShardId) -> Option<(&Lineage, &Shard)> {
+        let lineage = self.parts.streams.get(stream)?;
+        let shard = lineage.shards().iter().find(|shard| shard.id >= id)?;
+        shard.tokens_of(id).map(|_| (lineage, shard))
     }
 
     /// Returns the sequence number of the shard's last record. For an empty shard, this is one less than its starting
@@ -173,16 +176,17 @@ fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> command:
         return Ok(Err(Refusal::NoSuchShard));
     };
     let (last, ending) = (state.last_of(shard), shard.closed.map(|closed| closed.ending));
+    let tokens = shard.tokens_of(read.shard).filter(|_| read.shard != shard.id);
     if let Some(segment) = first_segment(lineage, shard, |segment| segment.last >= read.from) {
-        let query = ArchivedQuery::Records { read: read.clone(), key: table.key.clone(), view, ending };
+        let query = ArchivedQuery::Records { read: read.clone(), key: table.key.clone(), view, ending, tokens };
         return Ok(Ok(Reply::InArchive(Box::new(ArchivedRead { stream: read.stream, segment, query }))));
     }
-    let mut page = PageBuilder::new(read, &table.key, view);
+    let mut page = PageBuilder::new(read, &table.key, view, tokens);
     if read.from <= last {
         for_each_record(read.from, last, state, rows, &mut |record, stored_bytes| page.push(record, stored_bytes))?;
     }
     let page = page.finish(ending);
-    if read.from <= last && page.records.is_empty() {
+    if read.from <= last && page.next == Some(read.from) {
         return Err(ReadError::damaged("change log", "a record is missing"));
     }
     Ok(Ok(Reply::ShardRecords(Box::new(page))))

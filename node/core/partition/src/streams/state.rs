@@ -12,16 +12,16 @@ use crate::{
     state::{PartitionState, Progress},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{PartitionDescription, StreamLabel, TableDescription};
+use stator_catalog::{PartitionDescription, StreamLabel, TableDescription, TokenRange};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
 use stator_commands::{
     resize::Drain,
     streams::{AddSegment, LocalShard, MaintainStreams, StreamsChange, shard_tail},
 };
 use stator_format::first_version;
-use stator_item::PartitionId;
+use stator_item::{PartitionId, Token};
 use stator_rows::ReadError;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 /// The streams that have shards in a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -149,14 +149,24 @@ impl Streams {
         Arc::make_mut(&mut self.0).insert(label, lineage);
     }
 
-    /// Returns the first shards of the successor `partition`: a child for each open shard. A closed stream has none.
-    fn children(&self, partition: PartitionId, starting: SequenceNumber, now_ms: u64) -> Streams {
-        let child = |(label, lineage): (&StreamLabel, &Lineage)| {
-            let (parent, mut children) = (open_shards(lineage).next()?, Lineage::default());
-            children.open_child(child_id(parent, partition, now_ms), parent.id, starting).ok()?;
+    /// Returns the first shards of the successor `partition`, which continue these tokens of each source's open shards.
+    /// A closed stream has none.
+    fn children(
+        sources: &[(&Streams, RangeInclusive<Token>)],
+        partition: PartitionId,
+        starting: SequenceNumber,
+        now_ms: u64,
+    ) -> Streams {
+        let child = |label: &StreamLabel| {
+            let mut parents = Vec::new();
+            for (source, tokens) in sources {
+                parents.push((open_shards(source.get(*label)?).next()?, tokens.clone()));
+            }
+            let mut children = Lineage::default();
+            children.open_child(Shard::child(&parents, (now_ms, shard_tail(partition)), starting)?).ok()?;
             Some((*label, children))
         };
-        Streams(Arc::new(self.0.iter().filter_map(child).collect()))
+        Streams(Arc::new(sources.iter().take(1).flat_map(|(source, _)| source.0.keys()).filter_map(child).collect()))
     }
 }
 
@@ -217,13 +227,16 @@ impl Part for Streams {
     }
 
     fn split(&self, at: &Split) -> (Streams, Streams) {
-        let half = |partition| self.children(partition, at.progress.last_change.next(), at.now_ms);
-        (half(at.partitions.0), half(at.partitions.1))
+        let (starting, TokenRange { first, last }) = (at.progress.last_change.next(), at.progress.tokens);
+        let half = |partition, tokens| Streams::children(&[(self, tokens)], partition, starting, at.now_ms);
+        (half(at.partitions.0, first..=Token(at.token.0.saturating_sub(1))), half(at.partitions.1, at.token..=last))
     }
 
-    /// A merge is cancelled if a source has a stream, because a shard has only one parent.
-    fn merge(left: &Streams, _right: &Streams, at: &Merge) -> Streams {
-        left.children(at.partition, at.left.last_change.max(at.right.last_change).next(), at.now_ms)
+    /// Both sources have the same stream enabled, because the table's description does not change during a merge.
+    fn merge(left: &Streams, right: &Streams, at: &Merge) -> Streams {
+        let tokens = |source: &Progress| source.tokens.first..=source.tokens.last;
+        let starting = at.left.last_change.max(at.right.last_change).next();
+        Streams::children(&[(left, tokens(&at.left)), (right, tokens(&at.right))], at.partition, starting, at.now_ms)
     }
 
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
@@ -254,14 +267,10 @@ fn close_open_shards(lineage: &mut Lineage, ending: SequenceNumber, now_ms: u64)
 
 fn roll(shard: &Shard, at: &ApplyContext<'_>, lineage: &mut Lineage) {
     let ending = at.progress.last_change;
-    let child = (child_id(shard, at.partition, at.now_ms), ending.next());
-    let closed = ShardClose { ending, at_ms: at.now_ms };
-    lineage.split(shard.id, closed, &[child]).expect("the child shard starts after its parent's last record");
-}
-
-/// Returns a shard id that sorts after the parent's, even if the parent was opened in the same millisecond.
-fn child_id(parent: &Shard, partition: PartitionId, now_ms: u64) -> ShardId {
-    shard_id(partition, now_ms.max(parent.id.created_ms + 1))
+    let all = [(shard, Token::MIN..=Token::MAX)];
+    let child = Shard::child(&all, (at.now_ms, shard_tail(at.partition)), ending.next()).expect("it has a parent");
+    close_open_shards(lineage, ending, at.now_ms);
+    lineage.open_child(child).expect("a child's id is greater than all others");
 }
 
 fn open_shards(lineage: &Lineage) -> impl Iterator<Item = &Shard> {

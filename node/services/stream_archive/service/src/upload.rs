@@ -174,7 +174,7 @@ mod tests {
     /// Returns the size of the next segment and whether another follows, when 10 bytes stay and a segment has 100.
     fn plan(shard_bytes: &[u64]) -> Option<(u64, bool)> {
         let (first, id) = (SequenceNumber(1), ShardId { created_ms: 1, tail: 1 });
-        let shard = Shard { id, parent: None, starting: first, closed: None };
+        let shard = Shard { id, parent: None, starting: first, closed: None, ranges: Vec::new() };
         let local = |bytes: &u64| LocalShard {
             stream: StreamLabel(1),
             shard: shard.clone(),

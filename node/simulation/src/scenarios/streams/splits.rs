@@ -1,4 +1,4 @@
-//! Scenarios in which the partitions of a stream split.
+//! Scenarios in which the partitions of a stream split and merge.
 
 use super::{changes, create_shard, iterator, one_partition};
 use crate::scenarios::{
@@ -157,6 +157,40 @@ pub(in crate::scenarios) fn split_stream(seed: u64) -> ScenarioResult {
         result.record(check_eq("shards of the deleted table", shards(ctx, stream, json!({})).await.len(), 6));
         let rest = tail(ctx, position, u64::MAX, &mut tailed).await;
         result.record(check_tailed(&tailed, 4).map(|violation| format!("{violation}; the tail gave {rest:?}")));
+        result
+    })
+}
+
+pub(in crate::scenarios) fn merge_stream(seed: u64) -> ScenarioResult {
+    run_scenario(seed, one_partition(), async |ctx| {
+        let (mut result, mut tailed) = (ScenarioResult::default(), Tailed::new());
+        let root = create_shard(ctx, TABLE).await;
+        let (ctx, stream) = (&*ctx, &json!({"StreamArn": root["StreamArn"]}));
+        // The table gets three partitions, then one, and then two again.
+        let steps = [false, false, true, true, false];
+        for (v, is_merge) in steps.into_iter().enumerate() {
+            let (table, token) = (ctx.table, Token::MIN);
+            let is_done = if is_merge { ctx.merge(table, token).await } else { ctx.split(table, token).await };
+            assert!(is_done, "timed out resizing the table");
+            write_all(ctx, v).await;
+        }
+        let all = shards(ctx, stream, json!({})).await;
+        result.record(check_eq("number of shards", all.len(), 1 + 2 + 2 + 2 + 3 + 3));
+        result.record(check_eq("pages of one shard", &shards(ctx, stream, json!({"Limit": 1})).await, &all));
+        for shard in &all {
+            let found = shards(ctx, stream, with(children_filter(shard), json!({"Limit": 1}))).await;
+            let is_open = shard["SequenceNumberRange"]["EndingSequenceNumber"].is_null();
+            result.record(check_eq("the shard has no children", found.is_empty(), is_open));
+            result.record(check_eq("CHILD_SHARDS", found, children(&all, shard)));
+        }
+        let expected: Vec<Json> = (0..steps.len()).map(number).collect();
+        result.record(check_eq("values", values(ctx, stream).await, vec![expected; KEYS]));
+        let mut position = TailFrom::Beginning;
+        for _ in 0..KEYS * steps.len() {
+            position = tail(ctx, position, 1, &mut tailed).await.expect("the tail succeeds");
+        }
+        tail(ctx, position, u64::MAX, &mut tailed).await.expect("the tail succeeds");
+        result.record(check_tailed(&tailed, steps.len()));
         result
     })
 }

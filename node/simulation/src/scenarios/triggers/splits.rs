@@ -1,4 +1,4 @@
-//! Scenarios in which a trigger's partition splits.
+//! Scenarios in which a trigger's partition splits or merges.
 
 use super::{
     TABLE, calling, calls, change_mapping, create_mapping, received, update, wait_for_calls, wait_for_state, write,
@@ -66,6 +66,20 @@ pub(in crate::scenarios) fn split_trigger(seed: u64) -> ScenarioResult {
         let keeps =
             replicas(&ctx.cluster).filter(|one| one.applied(|state| cursors::has_session(state, slow)) == Some(true));
         result.record(check_eq("replicas that still have the deleted mapping", keeps.count(), 0));
+        result
+    })
+}
+
+pub(in crate::scenarios) fn merge_trigger(seed: u64) -> ScenarioResult {
+    run_scenario(seed, with_partitions(2), async |ctx| {
+        let mut result = ScenarioResult::default();
+        create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;
+        create_mapping(ctx, 1, StartingPosition::TrimHorizon, MappingSettings { batch_size: 1, ..calling(SLOW) }).await;
+        write(ctx, 0..8).await;
+        assert!(ctx.merge(ctx.table, Token::MIN).await, "timed out waiting for a merge of table {}", ctx.table);
+        write(ctx, 8..12).await;
+        result.record(check_eq("deliveries", first_deliveries(ctx, SLOW, 11).await, (0..12).collect()));
+        result.record(check_drained(&ctx.cluster).await);
         result
     })
 }

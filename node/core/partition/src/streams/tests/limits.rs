@@ -81,6 +81,7 @@ fn shards_can_be_listed_and_read_after_a_time_based_rollover() {
         parent: ids[..at].last().copied(),
         starting: SequenceNumber(starting),
         closed: closed.map(|(ending, at_ms)| ShardClose { ending: SequenceNumber(ending), at_ms }),
+        ranges: Vec::new(),
     };
     let all = [shard(0, 1, Some((1, 1_000))), shard(1, 2, Some((3, 3_000))), shard(2, 4, None)];
     for (after, shards_max, expected) in

@@ -49,7 +49,7 @@ pub(super) async fn describe_stream(handler: &mut OperationHandler<'_>) -> Resul
     };
     let mut shards: Vec<Shard> = Vec::new();
     for listed in outcomes {
-        shards.extend(listed.outcome?);
+        shards.extend(listed.outcome?.iter().flat_map(Shard::listed));
     }
     // The partition of an expired shard may have been deleted, while the shard's children are still listed.
     if input.children_of.is_some() && of_parent.is_none() && !shards.iter().any(|one| one.parent == input.children_of) {

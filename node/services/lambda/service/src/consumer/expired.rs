@@ -43,7 +43,8 @@ mod tests {
     #[test]
     fn only_unread_stream_records_are_counted_as_expired() {
         let id = |created_ms| ShardId { created_ms, tail: 1 };
-        let child = Shard { id: id(2), parent: Some(id(1)), starting: SequenceNumber(11), closed: None };
+        let child =
+            Shard { id: id(2), parent: Some(id(1)), starting: SequenceNumber(11), closed: None, ranges: Vec::new() };
         assert_eq!([7, 10, 12].map(|read| before_shard(SequenceNumber(read), &child)), [3, 0, 0]);
         assert_eq!(before_shard(SequenceNumber(7), &Shard { parent: None, ..child }), 0);
         assert_eq!([7, 10].map(|read| before_end(SequenceNumber(read), Some(SequenceNumber(10)))), [3, 0]);

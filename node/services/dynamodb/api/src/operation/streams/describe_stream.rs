@@ -9,6 +9,7 @@ use stator_aws::render::{self, List, Object};
 use stator_catalog::{StreamDescription, StreamStatus, TableDescription};
 use stator_changelog::{Shard, ShardId};
 use stator_commands::streams::DescribeShards;
+use std::collections::BTreeSet;
 
 const LIMIT_MAX: u64 = 100;
 
@@ -75,11 +76,17 @@ impl DescribeStream {
         mut shards: Vec<Shard>,
         out: &mut Vec<u8>,
     ) {
-        if let Some(parent) = self.children_of {
-            shards.retain(|shard| shard.parent == Some(parent));
-        }
         // A child shard's id is greater than its parent's, so sorting by id lists parents first.
         shards.sort_unstable_by_key(|shard| shard.id);
+        // One source of a merge may have answered before the merge, and their successor after it.
+        let mut unfinished = BTreeSet::new();
+        shards.retain(|shard| {
+            let is_early = shard.parent.is_some_and(|parent| unfinished.contains(&parent));
+            if is_early || shard.closed.is_none() {
+                unfinished.insert(shard.id);
+            }
+            !is_early && Some(shard.id) > self.after && self.children_of.is_none_or(|id| shard.parent == Some(id))
+        });
         let more = shards.len() as u64 > self.limit;
         shards.truncate(self.limit as usize);
         let mut body = Object::begin(out);

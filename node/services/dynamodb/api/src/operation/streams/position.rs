@@ -115,7 +115,13 @@ mod tests {
 
     fn shard(tail: u32, starting: u64, ending: Option<u64>) -> Shard {
         let closed = ending.map(|ending| ShardClose { ending: SequenceNumber(ending), at_ms: 1 });
-        Shard { id: ShardId { created_ms: 1, tail }, parent: None, starting: SequenceNumber(starting), closed }
+        Shard {
+            id: ShardId { created_ms: 1, tail },
+            parent: None,
+            starting: SequenceNumber(starting),
+            closed,
+            ranges: Vec::new(),
+        }
     }
 
     #[test]

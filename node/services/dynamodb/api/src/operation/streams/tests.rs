@@ -231,8 +231,8 @@ proptest! {
 fn describe_stream_pages_through_shards_in_creation_order() {
     let child = ShardId { created_ms: SHARD.created_ms + 1, tail: 7 };
     let closed = Some(ShardClose { ending: SequenceNumber(4), at_ms: NOW_MS });
-    let parent = Shard { id: SHARD, parent: None, starting: SequenceNumber(1), closed };
-    let child = Shard { id: child, parent: Some(SHARD), starting: SequenceNumber(5), closed: None };
+    let parent = Shard { id: SHARD, parent: None, starting: SequenceNumber(1), closed, ranges: Vec::new() };
+    let child = Shard { id: child, parent: Some(SHARD), starting: SequenceNumber(5), closed: None, ranges: Vec::new() };
     let describe = |rest: Json, shards: Vec<Shard>| {
         let mut request = json!({"StreamArn": ARN});
         request.as_object_mut().expect("an object").extend(rest.as_object().expect("an object").clone());

@@ -103,6 +103,10 @@ pub struct Tail {
     position: StreamPosition,
     /// The last token and the id of each partition in `position`, by first token. The ranges do not overlap.
     ranges: BTreeMap<Token, (Token, PartitionId)>,
+    /// The successors of merges that wait for a source, by id. Each has the sources that are read to their end, with
+    /// the position after their last record. These stay in `position` and `ranges`, or a resumed tail would repeat
+    /// them.
+    merges: BTreeMap<PartitionId, (PartitionDescription, BTreeMap<PartitionId, SequenceNumber>)>,
     records_left: u64,
     deps: TailDeps,
     /// The number of readers that have not sent their last event.
@@ -124,6 +128,7 @@ impl Tail {
             stream,
             position: StreamPosition { table, stream: stream.label, next: BTreeMap::new() },
             ranges: BTreeMap::new(),
+            merges: BTreeMap::new(),
             records_left: records_max,
             deps: deps.clone(),
             running: 0,
@@ -167,8 +172,13 @@ impl Tail {
                 Event::Read(read) => return Some(Ok(self.advance(read))),
                 Event::Ended => {}
                 Event::Retired { partition, successors } => {
-                    self.forget(partition);
-                    successors.iter().for_each(|(successor, next)| self.follow(successor, *next));
+                    if let [(merged, next)] = &successors[..] {
+                        let (_, sources) = self.merges.entry(merged.id).or_insert((merged.clone(), BTreeMap::new()));
+                        sources.insert(partition, *next);
+                    } else {
+                        self.forget(partition);
+                        successors.iter().for_each(|(successor, next)| self.follow(successor, *next));
+                    }
                 }
                 Event::Deleted { partition, catalog } => {
                     self.forget(partition);
@@ -179,6 +189,7 @@ impl Tail {
                     return Some(Err(error));
                 }
             }
+            self.follow_merged();
             self.running -= 1;
         }
         None
@@ -197,8 +208,7 @@ impl Tail {
         Reader { deps: self.deps.clone(), table: self.position.table, stream: self.stream.label, partition }
     }
 
-    /// Starts reading a partition at `next`, unless it overlaps a partition that is being read. So the successor of a
-    /// merge starts once, after its second source.
+    /// Starts reading a partition at `next`, unless it overlaps a partition that is being read.
     fn follow(&mut self, partition: &PartitionDescription, next: SequenceNumber) {
         let before = self.ranges.range(..=partition.tokens.last).next_back();
         if before.is_some_and(|(_, (last, _))| *last >= partition.tokens.first) {
@@ -209,6 +219,23 @@ impl Tail {
         self.running += 1;
         let reading = self.reader(partition.id).run(next, self.sender.clone());
         self.deps.environment.tasks.spawn("tail", Box::pin(reading));
+    }
+
+    /// Starts reading the successors of merges whose tokens have no earlier records left.
+    fn follow_merged(&mut self) {
+        for (id, (merged, sources)) in std::mem::take(&mut self.merges) {
+            let not_after = self.ranges.range(..=merged.tokens.last).rev().map(|(_, range)| range);
+            let mut overlapping = not_after.take_while(|(last, _)| *last >= merged.tokens.first);
+            if !overlapping.all(|(_, partition)| sources.contains_key(partition)) {
+                self.merges.insert(id, (merged, sources));
+                continue;
+            }
+            // Its sequence numbers continue after the higher end. Without both ends, start at its oldest record.
+            let are_known = sources.len() == 2 && sources.values().all(|next| *next != SequenceNumber(0));
+            let next = sources.values().copied().max().filter(|_| are_known).unwrap_or_default();
+            sources.into_keys().for_each(|source| self.forget(source));
+            self.follow(&merged, next);
+        }
     }
 
     /// Continues from positions in partitions that have been deleted after a split. Fails unless both child shards

@@ -55,6 +55,7 @@ impl Log {
             parent: None,
             starting: SequenceNumber(*start),
             closed: ending.map(|ending| ShardClose { ending: SequenceNumber(ending), at_ms: 1_000 }),
+            ranges: Vec::new(),
         };
         self.starts.iter().zip(endings).map(shard).collect()
     }
