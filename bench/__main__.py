@@ -12,7 +12,7 @@ from pathlib import Path
 from . import report
 from .measuring import log
 from .run import ROOT, BenchError, Run
-from .sections import SECTIONS
+from .sections import DEFAULT, GROUPS, SECTIONS
 
 DOCS = ROOT / "docs/performance"
 
@@ -21,7 +21,7 @@ def read_arguments():
     parser = argparse.ArgumentParser(prog="make bench", description=__doc__)
     parser.add_argument("--binary", required=True, type=Path, help="the measured build, which also generates the load")
     parser.add_argument("--baseline", type=Path, help="an earlier build to compare with")
-    parser.add_argument("--only", nargs="+", choices=[*SECTIONS, "none"], default=[*SECTIONS], help="sections to run")
+    parser.add_argument("--only", nargs="+", choices=[*SECTIONS, *GROUPS], default=[*DEFAULT], help="sections to run")
     parser.add_argument("--scale", type=float, default=1.0, help="factor for durations and table sizes, at most 1")
     parser.add_argument("--out", type=Path, default=DOCS, help="folder for results.md, its samples and its plots")
     arguments = parser.parse_args()
@@ -64,7 +64,8 @@ def main():
     report.write(out, report.read(out))
     try:
         run = Run(arguments.binary, arguments.baseline, arguments.scale)
-        failed = run_sections(run, [name for name in arguments.only if name != "none"], out)
+        names = [name for word in arguments.only for name in GROUPS.get(word, [word])]
+        failed = run_sections(run, names, out)
     except (BenchError, subprocess.CalledProcessError) as error:
         return f"make bench: {error}"
     except KeyboardInterrupt:

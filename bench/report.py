@@ -6,7 +6,7 @@
 import json
 import re
 
-from . import api_tables, event_tables, tables, workflow_tables
+from . import api_tables, event_tables, tables, target_tables, workflow_tables
 from .plots import PLOTS
 
 PAGE = "results.md"
@@ -47,6 +47,7 @@ def render(results):
     parts += ["## APIs", api_tables.render(results["apis"]) if "apis" in results else missing("apis")]
     workflows = results.get("workflows")
     parts += ["## Workflows", workflow_tables.render(workflows) if workflows else missing("workflows")]
+    parts += target_tables.render(results)
     if results:
         parts += ["## Builds and machines", tables.origins(results), f"[results.json]({RESULTS}) has every sample."]
     return "\n\n".join(parts)

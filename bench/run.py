@@ -68,6 +68,9 @@ class Run:
     def items(self, full):
         return max(round(full * self.scale / 100) * 100, 1_000)
 
+    def rounds(self, full):
+        return max(round(full * self.scale), 1)
+
     def measure(self, section):
         """Runs a section, and returns its entry of results.json."""
         self.samples, self.versions, self.is_baseline_uneven = [], {}, False
@@ -90,3 +93,10 @@ class Run:
         p99 = f", p99 {sample['p99_ms']:.1f} ms" if "p99_ms" in sample else ""
         log(f"  {name}: {sample['per_second']:,.0f}/s{p99}, {sample['cpu_us']:.1f} µs of CPU")
         self.samples.append(sample | parameters)
+
+    def record_values(self, database, workload, operations, failed=0, **values):
+        """Keeps a sample that has other values than a rate and a CPU time."""
+        values = {key: round(value, 3) if isinstance(value, float) else value for key, value in values.items()}
+        log(f"  {workload} on {database}: " + ", ".join(f"{key} {value}" for key, value in values.items()))
+        counts = {"operations": operations, "failed": failed}
+        self.samples.append({"database": database, "workload": workload} | counts | values)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from . import apis, cache, large_tables, messages, small_tables, timers, workflows
+from .targets import archives, blocked_flushes, indexes, scale_out, streams
 
 
 @dataclass
@@ -20,7 +21,7 @@ class Section:
         return full * run.scale + min(full / 3, 1) * (1 - run.scale)
 
 
-SECTIONS = {
+DEFAULT = {
     "cluster": Section(small_tables.cluster, 1.3, 0.5),
     "transactions": Section(small_tables.transactions, 0.8, 0.3),
     "node": Section(small_tables.node, 1.4, 1.4),
@@ -37,3 +38,15 @@ SECTIONS = {
     "ycsb": Section(small_tables.ycsb, 3.2, 1.1),
     "sizes": Section(large_tables.sizes, 25, 12),
 }
+# `ONLY=targets` runs these.
+TARGETS = {
+    "stream-retention": Section(streams.stream_retention, 3.8, 1.9),
+    "archive-size": Section(archives.archive_size, 4.1, 0.3),
+    "restores": Section(archives.restores, 2.5, 4.5),
+    "index-entries": Section(indexes.index_entries, 1.4, 0.1),
+    "transaction-scale-out": Section(scale_out.transactions, 2.3, 2.3),
+    "blocked-flushes": Section(blocked_flushes.reads, 3.9, 3.9),
+    "item-cost": Section(small_tables.item_cost, 2.1, 2.1),
+}
+SECTIONS = DEFAULT | TARGETS
+GROUPS = {"targets": [*TARGETS], "none": []}

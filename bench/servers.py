@@ -15,6 +15,7 @@ from pathlib import Path
 
 import cluster as clusters
 from botocore.exceptions import ClientError
+from host_faults import Disk
 from iam import allow, create_user
 
 from .measuring import cpu_seconds
@@ -27,6 +28,7 @@ POLICY = [
     allow(["dax:GetItem", "dax:Define*"]),
 ]
 IDLE_SECONDS_MAX = 1_800
+ARCHIVE = "archive"
 
 
 @dataclass
@@ -81,11 +83,11 @@ class Server:
 
 
 class Stator(Server):
-    """`credentials` are the environment variables of a client."""
+    """`credentials` are the environment variables of a client. `disk` injects faults into the last node, or is None."""
 
-    def __init__(self, name, cluster, folder):
+    def __init__(self, name, cluster, folder, disk=None):
         super().__init__(name, [node.process for node in cluster.nodes], [node.port for node in cluster.nodes], folder)
-        self.cluster = cluster
+        self.cluster, self.disk, self.archive = cluster, disk, folder / ARCHIVE
         access_key, secret_key, self.has_iam = self._create_user()
         self.credentials = {"AWS_ACCESS_KEY_ID": access_key, "AWS_SECRET_ACCESS_KEY": secret_key}
 
@@ -114,6 +116,13 @@ class Stator(Server):
 
         return self.wait_until(counts, "the leaders", 20)
 
+    def metric(self, name):
+        """Returns the sum of a metric without labels over all nodes. Fails if a node does not have it."""
+        found = [re.search(rf"^{name} (\S+)", node.metrics(), re.MULTILINE) for node in self.cluster.nodes]
+        if not all(found):
+            raise BenchError(f"{self.name} has no metric {name}. Measure a build that has it.")
+        return sum(float(match[1]) for match in found)
+
     def memory_mib(self):
         """Returns a single node's resident memory without the binary, RocksDB's block cache and its write buffers."""
         status = Path(f"/proc/{self.pids[0]}/status").read_text()
@@ -136,13 +145,28 @@ def _is_authorized(client):
 
 
 @contextmanager
-def stator(run, name, *, nodes=1, partitions=1, memory_mib=2_048, wrapper=(), accelerator=False, web_flags=()):
+def stator(
+    run,
+    name,
+    *,
+    nodes=1,
+    partitions=1,
+    memory_mib=2_048,
+    wrapper=(),
+    flags=(),
+    accelerator=False,
+    archive=False,
+    faulty_disk=False,
+    web_flags=(),
+):
     """Yields a cluster of the build `name`. `wrapper` is a command prefix for its nodes.
 
     With `web_flags`, the nodes get a public listener and these flags.
     """
     with data_folder() as folder:
-        cluster = clusters.started_nodes(folder, nodes, "--partitions", str(partitions), *web_flags)
+        flags = [*flags, *web_flags, *(["--archive", str(folder / ARCHIVE)] if archive else [])]
+        cluster = clusters.started_nodes(folder, nodes, "--partitions", str(partitions), *flags)
+        disk = Disk(cluster.nodes[-1]) if faulty_disk else None
         if web_flags:
             clusters.with_web(cluster)
         if accelerator:
@@ -151,7 +175,7 @@ def stator(run, name, *, nodes=1, partitions=1, memory_mib=2_048, wrapper=(), ac
             node.binary, node.wrapper = run.builds[name], list(wrapper)
             node.arguments[node.arguments.index("--memory") + 1] = f"{memory_mib}MiB"
         try:
-            server = Stator(name, clusters.start(cluster), folder)
+            server = Stator(name, clusters.start(cluster), folder, disk)
             version = output_of(run.builds[name], "--version").removeprefix("stator ")
             run.versions[name] = version if server.has_iam else f"{version}, root key"
             yield server

@@ -138,6 +138,12 @@ def node(run):
     compare_builds(run, [["get", "query", "scan"], ["put"]], ITEMS)
 
 
+def item_cost(run):
+    # Two processes of one build differ too, so a difference of 3% needs several pairs.
+    for _ in range(run.rounds(3)):
+        compare_builds(run, [["get"], ["put"]], ITEMS)
+
+
 def ranges(run):
     # Each of the two tables is larger than the block cache. A baseline may give more of the same memory to its cache.
     compare_builds(run, [["query", "scan"]], run.items(200_000), from_files=True, memory_mib=512)

@@ -31,7 +31,7 @@ THROTTLED_MIN = 0.9
 OTHER_CORES_MAX = 0.15
 
 
-def read_arguments():
+def read_arguments(words=None):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=["throughput", "transactions", "split"])
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 9], help="the cluster's size in each stage")
@@ -44,7 +44,7 @@ def read_arguments():
     parser.add_argument("--split-rate", type=int, default=500, help="puts per second during a split")
     parser.add_argument("--remembered-ids", type=int, default=0, help="writes before each split, up to 65536")
     parser.add_argument("--plot", type=Path, default=Path("scale-out.svg"))
-    return parser.parse_args()
+    return parser.parse_args(words)
 
 
 def start_bench(cluster, report, workload, seconds, *more):
@@ -102,6 +102,7 @@ def measure_window(cluster, quotas, report, workload, arguments):
     return {
         "rate": result["operations_per_second"],
         "cpu_us": result["server_cpu_us_per_operation"],
+        "operations": result["operations"],
         "failed": result["failed"],
         "forwarded": forwarded / max(1, requests),
         "throttled": max(throttled),
@@ -134,13 +135,14 @@ def measure_stage(cluster, quotas, report, workload, arguments):
     runs = [windows[at : at + WINDOWS] for at in range(len(windows) - WINDOWS + 1)]
     medians = [{name: statistics.median(window[name] for window in run) for name in run[0]} for run in runs]
     result = max(medians, key=lambda median: median["rate"]) if is_baseline else medians[-1]
-    return result | {"nodes": len(cluster.nodes), "failed": sum(window["failed"] for window in windows)}
+    totals = {name: sum(window[name] for window in windows) for name in ("operations", "failed")}
+    return result | totals | {"nodes": len(cluster.nodes)}
 
 
-def measure_throughput(folder, arguments, workloads, *flags):
+def measure_throughput(folder, arguments, workloads, *flags, binary=None):
     """Returns each workload's results, one for each stage, and the reasons why the run is not valid.
 
-    The first workload creates the tables, and runs while nodes join.
+    The first workload creates the tables, and runs while nodes join. `binary` replaces STATOR_BINARY for the nodes.
     """
     first, flags = workloads[0], ["--threads", "1", *flags, *arguments.node_flags.split()]
     cluster, report = clusters.started_nodes(folder, arguments.nodes[-1], *flags), folder / "report.json"
@@ -150,7 +152,7 @@ def measure_throughput(folder, arguments, workloads, *flags):
             quotas.append(CpuQuota(f"stator-bench-{os.getpid()}-{number}", arguments.cores))
             cleanup.callback(quotas[-1].remove)
             cleanup.callback(node.kill)
-            node.wrapper = quotas[-1].wrapper()
+            node.binary, node.wrapper = binary or node.binary, quotas[-1].wrapper()
         cluster.nodes = all_nodes[: arguments.nodes[0]]
         start_replicated(cluster)
         measurement(start_bench(cluster, report, first, 1), report)

@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT))
 
-from bench import api_tables, event_tables, plots, report, svg, tables, workflow_tables  # noqa: E402
+from bench import api_tables, event_tables, plots, report, svg, tables, target_tables, workflow_tables  # noqa: E402
 
 VERSIONS = {
     "stator": "0.1.0 (aaaa1111, 2026-01-02, release)",
@@ -123,6 +123,17 @@ def test_workflow_table_subtracts_the_start_and_the_function_call_from_a_transit
     assert cells(text, "The same, less an Invoke") == ["250.0 µs", "UpdateItem: 100.0 µs", "2.50 ×"]
     assert cells(text, "Log entries of a transition")[0] == "1.0"
     assert cells(text, "Log entries while they wait for 60 s")[0] == "2"
+
+
+def test_target_table_has_both_builds_and_leaves_a_missing_value_empty():
+    times = [("stator", 9), ("stator", 10), ("stator", 30), *[("baseline", 50)] * 3]
+    restores = [sample(build, "restore-1-480", seconds=seconds, read_per_needed=1) for build, seconds in times]
+    rates = {"three_per_second": 100, "six_per_second": 180, "six_per_three": 1.8}
+    transactions = section(sample("stator", "transact", warning="the binary is a debug build", **rates))
+    _, table, warning = target_tables.render({"restores": section(*restores), "transaction-scale-out": transactions})
+    assert cells(table, "Time with 480 MiB")[1:] == ["10.0 s", "50.0 s", "0.20 × (0.18 to 0.60)"]
+    assert cells(table, "Six / three") == ["at least 1.7 ×", "1.80 ×", "", ""]
+    assert "not valid for Stator: the binary is a debug build" in warning
 
 
 def test_write_keeps_the_rest_of_the_page_and_the_sections_that_were_not_rerun(out):

@@ -1,0 +1,118 @@
+"""Turns the samples of `make bench ONLY=targets` into a Markdown table. Every value is the median of its samples."""
+
+import statistics
+from dataclasses import dataclass
+
+from .tables import NAMES, markdown_table, ratio_cell, values, with_scale
+
+BUILDS = ("stator", "baseline")
+TIMES, RATE, COUNT = "{:.2f} ×", "{:,.0f}/s", "{:,.0f}"
+
+
+@dataclass
+class Row:
+    """With `has_ratio`, the row also has Stator's value divided by the baseline's."""
+
+    label: str
+    workload: str
+    metric: str
+    unit: str
+    target: str = ""
+    has_ratio: bool = False
+
+
+def stream_rows(workload, label):
+    return [
+        Row(f"{label}: rate of the first period", workload, "first_per_second", RATE),
+        Row(f"{label}: last period / first", workload, "last_per_first", TIMES, "at least 0.9 ×"),
+        Row(f"{label}: refused writes", workload, "failed", COUNT, "0"),
+    ]
+
+
+def read_rows(workload, label):
+    return [
+        Row(f"{label}: quiet p99", workload, "quiet_p99_ms", "{:,.1f} ms"),
+        Row(f"{label}: blocked p99", workload, "blocked_p99_ms", "{:,.1f} ms"),
+        Row(f"{label}: blocked / quiet", workload, "blocked_per_quiet", TIMES, "at most 2 ×"),
+        Row(f"{label}: failed or unanswered", workload, "failed", COUNT),
+    ]
+
+
+def restore_row(nodes, mib, label=""):
+    label = f"Bytes read / needed, {mib} MiB{label}"
+    return Row(label, f"restore-{nodes}-{mib}", "read_per_needed", TIMES, "at most 1.2 ×")
+
+
+SECTION_ROWS = {
+    "stream-retention": (
+        "A stream through three retention periods",
+        [
+            *stream_rows("archived", "With an archive"),
+            Row("With an archive: records of a period / quota", "archived", "period_per_quota", TIMES),
+            *stream_rows("on-disk", "Without one"),
+        ],
+    ),
+    "archive-size": (
+        "Point-in-time recovery, 1 % changed a day",
+        [
+            Row("Archive / table on day 35", "recovery", "size_per_table", TIMES, "at most 3 ×"),
+            Row("Highest in 45 days", "recovery", "highest_per_table", TIMES, "at most 3 ×"),
+        ],
+    ),
+    "restores": (
+        "Restores of changes",
+        [
+            *(restore_row(1, mib) for mib in (60, 120, 240, 480)),
+            restore_row(3, 120, " into four partitions on three nodes"),
+            Row("Time with 480 MiB", "restore-1-480", "seconds", "{:.1f} s", "ratio at most 0.25 ×", has_ratio=True),
+        ],
+    ),
+    "index-entries": (
+        "A global index of 32 partitions",
+        [Row("Raft entries of a write", "put-indexed", "entries_per_write", "{:.2f}", "at most 3.5")],
+    ),
+    "transaction-scale-out": (
+        "Transactions with request tokens, equal CPU quotas",
+        [
+            Row("Three nodes", "transact", "three_per_second", RATE, has_ratio=True),
+            Row("Six nodes", "transact", "six_per_second", RATE, has_ratio=True),
+            Row("Six / three", "transact", "six_per_three", TIMES, "at least 1.7 ×"),
+        ],
+    ),
+    "blocked-flushes": (
+        "Reads while one of three nodes cannot flush",
+        [
+            *read_rows("strong-get", "Strongly consistent"),
+            *read_rows("get", "Eventually consistent"),
+            Row("Writes meanwhile", "get", "writes_per_second", RATE),
+        ],
+    ),
+    "item-cost": (
+        "One node, a table without indexes or a stream",
+        [
+            Row(f"CPU time of a {name}", workload, "cpu_us", "{:,.1f} µs", "ratio at most 1.03 ×", has_ratio=True)
+            for name, workload in [("PutItem", "put"), ("GetItem", "get")]
+        ],
+    ),
+}
+
+
+def _cells(section, row):
+    own, baseline = (values(section, build, row.workload, row.metric) for build in BUILDS)
+    medians = [row.unit.format(statistics.median(numbers)) if numbers else "" for numbers in (own, baseline)]
+    return [row.label, row.target, *medians, ratio_cell(own, baseline) if row.has_ratio else ""]
+
+
+def render(results):
+    """Returns the parts of the page, which are none unless one of the sections has run."""
+    rows, warnings = [], []
+    for name, (title, section_rows) in SECTION_ROWS.items():
+        if section := results.get(name):
+            rows += [[with_scale(f"**{title}**", section), *[""] * 4], *(_cells(section, row) for row in section_rows)]
+            warnings += [
+                f"**Warning:** `{name}` is not valid for {NAMES[sample['database']]}: {sample['warning']}."
+                for sample in section["samples"]
+                if sample.get("warning")
+            ]
+    header = ["Measurement", "Target", "Stator", "Baseline", "Ratio"]
+    return ["## Targets", markdown_table(header, ["---", "---", "--:", "--:", "---"], rows), *warnings] if rows else []
