@@ -95,6 +95,8 @@ pub(crate) struct Membership {
     pub leaving: BTreeSet<NodeId>,
     /// The end of the last maintenance [hold](crate::hold), in milliseconds since 1970.
     pub hold_until_ms: Option<u64>,
+    /// See [`recent_rebuilds`](crate::rebuild::recent_rebuilds).
+    pub rebuilds: BTreeMap<NodeId, BTreeMap<u64, u64>>,
     /// Past recoveries from a lost majority (`stator recover`), oldest first.
     pub recoveries: Vec<crate::Recovery>,
     /// See [`history_hash`](crate::recovery::history_hash).

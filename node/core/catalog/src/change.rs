@@ -281,6 +281,8 @@ pub enum Change {
         /// The new count.
         count: crate::ReplicaCount,
     },
+    /// Gives up all replicas of a node whose data is damaged.
+    Rebuild(Box<crate::rebuild::Rebuild>),
 }
 
 impl From<ArchiveChange> for Change {
@@ -324,6 +326,7 @@ impl Change {
             | Change::UpdateNode { .. }
             | Change::RemoveNode { .. }
             | Change::Decommission(_)
+            | Change::Rebuild(_)
             | Change::Hold { .. }
             | Change::SetReplicaCount { .. }
             | Change::AddJoinToken { .. }

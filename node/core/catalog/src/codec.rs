@@ -134,6 +134,7 @@ records! {
     33 Builds "catalog's partition builds" { per_table.builds: BTreeMap<TableId, Arc<crate::loading::Builds>> },
     45 SecretDeletion "catalog's last deletion of a secret" { last_secret_deletion: u64 },
     46 FiveReplicas "catalog's tables with five replicas" { per_table.five_replicas: BTreeSet<TableId> },
+    50 Rebuilds "catalog's rebuilt nodes" { membership.rebuilds: BTreeMap<NodeId, BTreeMap<u64, u64>> },
 }
 
 impl Catalog {

@@ -27,6 +27,7 @@ pub mod hold;
 pub mod loading;
 mod partition_map;
 pub mod placement;
+pub mod rebuild;
 pub mod recovery;
 mod refusal;
 pub mod region;

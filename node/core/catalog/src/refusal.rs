@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
-fn group_name(partition: PartitionId) -> String {
+pub(crate) fn group_name(partition: PartitionId) -> String {
     if partition == PartitionId::CATALOG { "the catalog".to_owned() } else { format!("partition {partition}") }
 }
 

@@ -45,6 +45,7 @@ impl Catalog {
             Change::UpdateNode { id, node } => self.update_node(id, node),
             Change::RemoveNode { id } => self.remove_node(id),
             Change::Decommission(change) => change.apply(self),
+            Change::Rebuild(change) => change.apply(self, at),
             Change::Hold { until_ms } => Ok(crate::hold::set(self, until_ms)),
             Change::SetReplicaCount { table, count } => crate::replica_count::set(self, &table, count),
             Change::Recover(change) => change.apply(self, at),

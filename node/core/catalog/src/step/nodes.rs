@@ -62,7 +62,7 @@ impl Catalog {
         Ok(Outcome::Node(id))
     }
 
-    pub(super) fn update_node(&mut self, id: NodeId, node: NodeInfo) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn update_node(&mut self, id: NodeId, node: NodeInfo) -> Result<Outcome, CatalogRefusal> {
         let node_check = check_node(self, &node);
         let known = self
             .membership
