@@ -21,7 +21,7 @@ class Faults:
 
     def __init__(self, run):
         self._run, self._cluster, self._random = run, run.deployment.home.cluster, random.Random(1)
-        # The damaged file, and the day by which it must be gone.
+        # The damaged file, the time of its last change, and the day by which it must be gone.
         self._damage = None
         self._flips = 0
 
@@ -81,13 +81,15 @@ class Faults:
             (byte,) = file.read(1)
             file.seek(offset)
             file.write(bytes([byte ^ 1]))
-        self._damage, self._flips = (path, self._run.day() + DAMAGE_DAYS_MAX), self._flips + 1
+        self._damage = (path, changed_at(path), self._run.day() + DAMAGE_DAYS_MAX)
+        self._flips += 1
         self._run.record_event("bit flip", f"{path.parents[1].name}/rows/{path.name}")
 
     def _check_damage(self):
         if self._damage:
-            path, last_day = self._damage
-            if not path.exists():
+            path, flipped_at, last_day = self._damage
+            # A node that was rebuilt uses the names of its files again.
+            if not flipped_at or changed_at(path) != flipped_at:
                 self._damage = None
             elif self._run.day() > last_day:
                 raise AssertionError(f"{path} is still damaged after {DAMAGE_DAYS_MAX} days")
@@ -99,6 +101,14 @@ class Faults:
 
 def status(node):
     return subprocess.run([node.binary, "status", "--data", node.data], capture_output=True, text=True, timeout=60)
+
+
+def changed_at(path):
+    """Returns None for a file that was deleted."""
+    try:
+        return path.stat().st_mtime_ns
+    except FileNotFoundError:
+        return None
 
 
 def size_of(path):

@@ -39,6 +39,12 @@ def scan(client, table, **options):
     return [item for page in pages for item in page["Items"]]
 
 
+def flip_bit(file, offset):
+    content = bytearray(file.read_bytes())
+    content[offset] ^= 1
+    file.write_bytes(content)
+
+
 def damage_large_table(cluster):
     """Fills the tables `large` and `small`, and flips a bit of `large` in the first node's file that holds both."""
     clusters.start(cluster)
@@ -51,9 +57,7 @@ def damage_large_table(cluster):
     wait_until(lambda: is_healthy(first), description="replicas that have caught up")
     first.stop()
     file = max((first.data / "rows").glob("*.sst"), key=lambda path: path.stat().st_size)
-    content = bytearray(file.read_bytes())
-    content[len(content) // 2] ^= 1
-    file.write_bytes(content)
+    flip_bit(file, file.stat().st_size // 2)
     first.start().wait_ready()
     return file, items
 
@@ -91,6 +95,73 @@ def test_damaged_file_on_a_single_node_fails_only_its_table_until_that_is_delete
     client.delete_table(TableName="large")
     wait_until(lambda: not file.exists() and is_healthy(node), 60, "the removal of the file")
     assert scan(client, "small") == items["small"]
+
+
+def damage_for_start(node, part):
+    """Flips a bit that keeps a stopped node from opening its data. Returns the file and the offset."""
+    # The last byte of an SST file is in its footer. The other offsets are in one of the first records.
+    places = {"log": ("raft-log/*.log", 300), "manifest": ("rows/MANIFEST-*", 100), "footer": ("rows/*.sst", -1)}
+    pattern, offset = places[part]
+    file = max(node.data.glob(pattern))
+    flip_bit(file, offset)
+    return file, offset
+
+
+def is_rebuilt(node):
+    return "stator_disk_recent_rebuilds 1\n" in node.metrics() and is_healthy(node)
+
+
+@pytest.mark.parametrize("unstarted", [3], indirect=True)
+def test_each_node_that_cannot_open_its_data_is_rebuilt_and_no_write_is_lost(unstarted):
+    clusters.start(unstarted)
+    create_table(unstarted.client(), "orders")
+    for turn, (node, part) in enumerate(zip(unstarted.nodes, ("log", "manifest", "footer"), strict=True)):
+        for number in range(ITEMS):
+            put(unstarted.client(turn), "orders", turn * ITEMS + number, 1)
+        items = scan(unstarted.client(turn), "orders", ConsistentRead=True)
+        assert len(items) == (turn + 1) * ITEMS
+        node.stop()
+        damage_for_start(node, part)
+        node.start().wait_ready()
+        wait_until(lambda node=node: is_rebuilt(node), description=f"the rebuild after damage in the {part}")
+        status = node.status()
+        for replicas in [status["catalog_replicas"], *(partition["replicas"] for partition in status["partitions"])]:
+            assert sorted(replica["node"] for replica in replicas) == [1, 2, 3]
+        assert scan(unstarted.client(turn), "orders", ConsistentRead=True) == items
+
+
+@pytest.mark.parametrize("unstarted", [3], indirect=True)
+def test_damaged_node_keeps_its_data_until_the_others_have_a_majority_without_it(unstarted):
+    clusters.start(unstarted)
+    _, second, third = unstarted.nodes
+    create_table(unstarted.client(), "orders")
+    third.stop()
+    put(unstarted.client(attempts_max=10), "orders", 1, 1)
+    second.stop()
+    file, _ = damage_for_start(second, "log")
+    content = file.read_bytes()
+    second.start()
+    wait_until(lambda: "the catalog has no leader: start" in second.log.read_text(), description="the refusal")
+    assert file.read_bytes() == content
+    third.start().wait_ready()
+    wait_until(lambda: is_rebuilt(second.wait_ready()), description="the rebuild")
+    assert len(scan(unstarted.client(1), "orders", ConsistentRead=True)) == 1
+
+
+@pytest.mark.parametrize("unstarted", [1], indirect=True)
+def test_single_node_that_cannot_open_its_data_exits_and_keeps_it(unstarted):
+    (node,) = clusters.start(unstarted).nodes
+    create_table(unstarted.client(), "orders")
+    put(unstarted.client(), "orders", 1, 1)
+    node.stop()
+    for part in ("log", "manifest", "footer"):
+        file, offset = damage_for_start(node, part)
+        node.log.write_text("")
+        assert node.start().process.wait(clusters.READY_SECONDS_MAX) == 1
+        assert "no other node has a copy" in node.log.read_text()
+        flip_bit(file, offset)
+    node.start().wait_ready()
+    assert len(scan(unstarted.client(), "orders", ConsistentRead=True)) == 1
 
 
 @pytest.mark.parametrize("unstarted", [1], indirect=True)

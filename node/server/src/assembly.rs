@@ -11,7 +11,7 @@ use crate::{
     membership::{Addresses, MembershipState},
     node_settings::NodeSettings,
     open_files::OpenFiles,
-    reload, runtimes,
+    rebuild, reload, runtimes,
     settings::accelerator::start_cache,
     shutdown::{Signals, failed, removal},
     sockets::{Sockets, accelerator},
@@ -109,16 +109,13 @@ impl NodeResources {
         let log_metrics = LogMetrics::new(&mut registry);
         let memory_bytes = node_settings.memory_budget().storage;
         let storage = stator_storage::Settings { memory_bytes, ..node_settings.storage.clone() };
-        let storage = storage.for_disk(directory.path());
-        let log = FileLog::open(&directory.log_path(), &storage, log_metrics.clone())?;
+        let (log, rows) = rebuild::open_storage(&directory, &storage, log_metrics.clone())?;
         let log_failure = failure.clone();
         log.on_failure(Box::new(move |error| {
             log_failure.send_replace(Some(format!("cannot write the Raft log: {error}")));
         }));
-        let rows = RocksRows::open(&directory.rows_path(), &storage)?;
         rows.register(&mut registry);
         node_settings.stores.data_disk.set(directory.path(), rows.space().clone());
-        let (log, rows) = (Arc::new(log), Arc::new(rows));
         Ok(NodeResources { environment, registry, directory, failure, log, log_metrics, rows })
     }
 
@@ -165,7 +162,7 @@ pub async fn run(node_settings: NodeSettings, on_started: impl FnOnce(&RunningNo
         biased;
         // Abandoning startup is safe, because the next start recovers as it would after a crash.
         () = signals.next() => return Ok(()),
-        running = start(node_settings, [tls, web_tls]) => running?,
+        running = start(node_settings, [tls, web_tls]) => running.map_err(rebuild::classify)?,
     };
     on_started(&running);
     running.until_stopped(signals).await
@@ -246,7 +243,9 @@ async fn start(mut node_settings: NodeSettings, [tls, web_tls]: [Option<Tls>; 2]
 /// Binds the ports, opens the data directory and puts its keys into `node_settings`. Also returns the path of the admin
 /// socket. Writes nothing before the last step, so that a path that is too long, a wrong master key or a port in use
 /// leaves no files behind.
-async fn open_directory(node_settings: &mut NodeSettings) -> Result<(PathBuf, Sockets, DataDirectory), ServerError> {
+pub(crate) async fn open_directory(
+    node_settings: &mut NodeSettings,
+) -> Result<(PathBuf, Sockets, DataDirectory), ServerError> {
     let admin_path = socket_path(&node_settings.data)?;
     check_free(&node_settings.data).await?;
     let keys = UnlockedKeys::obtain(&node_settings.data, &node_settings.encryption).await?;
@@ -445,7 +444,7 @@ impl RunningNode {
         let mut failure = self.failure.subscribe();
         tokio::select! {
             biased;
-            reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
+            reason = failed(&mut failure) => return Err(rebuild::classify(ServerError::Stopped(reason))),
             removed = removal(&self.node, &self.network) => {
                 removed.map_err(|error| self.rollback_guard.classify(error))?;
                 tracing::info!("this node was removed from the cluster; to rejoin, start it with an empty data \

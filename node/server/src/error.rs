@@ -61,6 +61,14 @@ pub enum ServerError {
          To start a separate cluster from this data, use `stator clone`"
     )]
     StaleDirectory { path: String, node: u64, reason: String },
+    /// The node cannot start or continue because its rows or its Raft log are damaged.
+    #[error(transparent)]
+    Damaged(Box<ServerError>),
+    #[error(
+        "{damage}. The node has kept its data, and cannot be rebuilt, because {reason}. See \
+         docs/operations/runbook.md#damaged-files"
+    )]
+    NotRebuilt { damage: String, reason: String },
     #[error("cannot clone the cluster")]
     Clone(#[from] CloneError),
 }

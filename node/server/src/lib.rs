@@ -2,7 +2,7 @@
 //! and stop.
 //!
 //! This crate only wires components together. The `stator` binary parses the command line and calls
-//! [`assembly::run`].
+//! [`assembly::run`] or [`rebuild::run`].
 
 pub mod access_key;
 mod allocator;
@@ -25,6 +25,7 @@ mod memory;
 pub mod node_settings;
 pub mod objects;
 mod open_files;
+pub mod rebuild;
 mod reload;
 mod resources;
 pub mod runtimes;

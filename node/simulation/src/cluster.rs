@@ -1,5 +1,7 @@
 //! A cluster of simulated nodes, which run Stator's production code on a simulated network and simulated disks.
 
+pub mod rebuild;
+
 use crate::{
     client::NODE_TIMEOUT,
     clock::SimulatedClock,

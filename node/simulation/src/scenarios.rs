@@ -25,6 +25,7 @@ mod messages;
 mod operators;
 mod outages;
 mod partition_counts;
+mod rebuilds;
 mod regressions;
 mod requests;
 mod resized_indexes;

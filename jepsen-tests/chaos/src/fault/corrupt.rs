@@ -1,4 +1,4 @@
-//! Flips a bit in a node's files. The node must refuse to start, stop or repair the file, and must never serve the
+//! Flips a bit in a node's files. The node must stop, repair the file or be rebuilt, and must never serve the
 //! corrupt data. Afterwards it is replaced by a new node.
 
 use super::{
@@ -61,7 +61,7 @@ impl Fault for Corrupt {
                     }
                     format!("the node refused to start ({status})")
                 }
-                None => "the node started without detecting the corruption".to_owned(),
+                None => "the node kept running".to_owned(),
             };
             Ok(())
         })

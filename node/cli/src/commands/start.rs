@@ -6,11 +6,12 @@ use stator_admin_common::text;
 use stator_gateway::{Authentication, TlsSettings};
 use stator_server::{
     access_key::{RootKey, aws_env_commands},
-    assembly::{self, RunningNode},
+    assembly::RunningNode,
     error::ServerError,
     logging,
     node_settings::{ClientSettings, JoinSettings, NodeSettings, PeerSettings, TableSettings},
     objects::ObjectStores,
+    rebuild,
     settings::{ClientArgs, StartSettings, memory_default, secret},
     shutdown, trust,
 };
@@ -36,7 +37,7 @@ pub fn run(mut settings: StartSettings, is_accelerator: bool) -> Result<(), Serv
     let cores = || thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
     let threads = settings.threads.map_or_else(cores, usize::from);
     let node_settings = node_settings(settings, is_accelerator)?;
-    serving_runtime(threads)?.block_on(assembly::run(node_settings, print_startup_banner))
+    serving_runtime(threads)?.block_on(rebuild::run(node_settings, print_startup_banner))
 }
 
 fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<NodeSettings, ServerError> {

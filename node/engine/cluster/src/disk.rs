@@ -2,6 +2,7 @@
 //! `docs/design/disks.md`.
 
 mod forecast;
+pub mod rebuild;
 mod removal;
 mod repair;
 mod scrubber;
@@ -25,6 +26,7 @@ stator_environment::metrics! {
         damaged_files: Gauge => "Damaged files of rows that have not been removed yet",
         damaged_files_removed: Counter => "Damaged files of rows that were removed",
         damaged_replicas_discarded: Counter => "Replicas that were discarded to be rebuilt from their leaders",
+        recent_rebuilds: Gauge => "Times in the last day that this node gave up all its data, because it was damaged",
     }
 }
 

@@ -52,7 +52,7 @@ impl LastRemoval {
         self.raise_to(0)
     }
 
-    fn raise_to(&self, at_least: u64) -> Result<(), DiskError> {
+    pub fn raise_to(&self, at_least: u64) -> Result<(), DiskError> {
         let mut revision = self.revision.lock();
         *revision = at_least.max(*revision);
         let mut batch = WriteBatch::default();

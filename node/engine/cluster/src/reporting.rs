@@ -32,12 +32,12 @@ impl Handler for CatalogHandler {
             if matches!(message, Message::Heartbeat) {
                 host.received_heartbeats.write().insert(from, client.environment.clock.elapsed());
             }
-            Ok(encode(&answer(&client, &host, message).await))
+            Ok(encode(&answer(&client, &host, from, message).await))
         })
     }
 }
 
-async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer {
+async fn answer(client: &CatalogClient, host: &Host, from: NodeId, message: Message) -> Answer {
     match message {
         Message::Change(_) | Message::Revision => client.answer_as_leader(&message, HANDLER_TIMEOUT).await,
         Message::Watch { newer_than } => updates::answer_with_snapshot(client, newer_than).await,
@@ -57,6 +57,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
             Some(group) => members::answer(group.restart_alone().await),
             None => Answer::Failed(format!("replica {replica} is not open")),
         },
+        Message::Rebuild(node) => Box::pin(crate::disk::rebuild::answer(host, from, node)).await,
         Message::Report => Answer::Report(report(client, host)),
         Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
         Message::History(request) => Answer::History(crate::history::read_own(host, &request)),

@@ -213,6 +213,10 @@ scenarios! {
     BACKFILL_WITHOUT_SPACE = "backfill-without-space", disks::backfill_without_space;
     /// A node dies, and the snapshot that replaces its replica needs a damaged file.
     DAMAGED_SNAPSHOT_SOURCE = "damaged-snapshot-source", disks::damaged_snapshot_source;
+    /// Each node in turn acknowledges a write as the leader, and then gives up all its data.
+    REBUILT_NODES = "rebuilt-nodes", rebuilds::each_node_in_turn;
+    /// A damaged node wants to give up its data while a partition needs it, and later a second node does.
+    REBUILD_WITHOUT_MAJORITY = "rebuild-without-majority", rebuilds::needed_for_a_majority;
     /// A leader's node cannot flush its rows, while clients write and read through all nodes.
     BLOCKED_FLUSHES = "blocked-flushes", disks::blocked_flushes;
     /// A leader's clock is wrong by minutes or by a month, and its node restarts with that clock.

@@ -13,7 +13,7 @@ use stator_capacity::{
     insights::Contributor,
     throttle::{CapacityGrant, Pool},
 };
-use stator_catalog::{CatalogRefusal, Change, Member, Outcome};
+use stator_catalog::{CatalogRefusal, Change, Member, NodeInfo, Outcome};
 use stator_catalog_sync::{Changes, Piece, Version};
 use stator_format::{Record, first_version};
 use stator_item::{NodeId, PartitionId, TableId};
@@ -76,6 +76,8 @@ pub(crate) enum Message {
     Claims,
     /// Requests samples of the receiver's history for the web console.
     History(bytes::Bytes),
+    /// Asks the receiver to have the catalog mark all replicas of the sender, whose data is damaged, as lost.
+    Rebuild(NodeInfo),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

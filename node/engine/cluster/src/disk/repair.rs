@@ -3,7 +3,7 @@
 use super::{Damage, Disk};
 use crate::{impairments::Impairment, members::transfer_leadership_to_any};
 use futures::{StreamExt, future::join_all, stream};
-use stator_catalog::Resizes;
+use stator_catalog::{Resizes, rebuild::recent_rebuilds};
 use stator_consensus::{ConsensusError, Group};
 use stator_environment::{DamagedFile, DiskError};
 use stator_item::{NodeId, PartitionId, ReplicaId};
@@ -52,6 +52,8 @@ impl Disk {
         let (deps, mut repairs) = (&self.host.deps, BTreeMap::new());
         loop {
             deps.environment.sleep(CHECK_INTERVAL).await;
+            let (catalog, now_ms) = (self.host.client.copy.catalog(), deps.environment.clock.wall_ms());
+            self.metrics.recent_rebuilds.set(recent_rebuilds(&catalog, self.host.node, now_ms).len() as i64);
             if (deps.rows.files().may_have_damage() || !repairs.is_empty())
                 && let Err(error) = self.repair_all(&mut repairs).await
             {

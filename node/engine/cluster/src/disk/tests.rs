@@ -149,6 +149,46 @@ fn damage_without_a_copy_fails_only_its_table_until_that_is_deleted() {
 }
 
 #[test]
+fn rebuilt_node_opens_no_former_replica_even_with_an_old_catalog_and_gets_new_ones() {
+    run_test(async |cluster| {
+        let tables = two_tables(cluster, &[1, 2, 3]).await;
+        let old = cluster.catalog();
+        cluster.discard_data(1).await.unwrap();
+        cluster.network.isolate(1);
+        drop(cluster.launch(1).await);
+        cluster.node(1).client.copy.publish(&old);
+        sleep(5 * SECOND).await;
+        assert!(cluster.node(1).host.deps.groups.groups().is_empty());
+        cluster.network.heal();
+        cluster.kill(1);
+        cluster.start(1).await.unwrap();
+        assert!(cluster.discard_data(2).await.unwrap_err().contains("has no leader"));
+        cluster.start(2).await.unwrap();
+        for partition in [CATALOG, cluster.partitions(tables[0])[0], cluster.partitions(tables[1])[0]] {
+            cluster.move_to(partition, &[2, 3, 1]).await;
+        }
+        wait_until("equal items", || items(cluster, 1) == items(cluster, 2)).await;
+        assert_eq!(cluster.node(1).disk.metrics.recent_rebuilds.get(), 1);
+    });
+}
+
+#[test]
+fn rebuild_is_refused_while_another_replica_of_a_partition_is_damaged() {
+    run_test(async |cluster| {
+        cluster.settings.rebuild_wait = super::rebuild::CONFIRMATION_TIMEOUT + 20 * SECOND;
+        let [table, _] = two_tables(cluster, &[1, 2, 3]).await;
+        cluster.kill(1);
+        damage_items(cluster, 2, table);
+        assert_eq!(items(cluster, 2), None);
+        sleep(5 * SECOND).await;
+        let refusal = cluster.discard_data(1).await.unwrap_err();
+        assert!(refusal.contains(&format!("partition {} has no majority", cluster.partitions(table)[0])), "{refusal}");
+        wait_until_repaired(cluster, 2).await;
+        cluster.discard_data(1).await.unwrap();
+    });
+}
+
+#[test]
 fn writes_are_throttled_only_if_a_majority_of_the_disks_is_slow_and_reads_never_are() {
     run_test(async |cluster| {
         let [table, _] = two_tables(cluster, &[1, 2, 3]).await;

@@ -1,7 +1,7 @@
 //! A simulated machine for tests: a node's disk, clock and process.
 
 use super::*;
-use crate::NodeDeps;
+use crate::{NodeDeps, disk::rebuild};
 use parking_lot::Mutex;
 use stator_catalog::{ClusterIdentity, Secret};
 use stator_environment::{Environment, NoRegions};
@@ -60,6 +60,22 @@ impl Machine {
 }
 
 impl TestCluster {
+    /// Kills a node and asks the cluster for a rebuild. Once that is confirmed, the node's disk is empty.
+    pub async fn discard_data(&mut self, id: u64) -> Result<(), String> {
+        self.kill(id);
+        let (starts, clock) = (self.machines[&id].starts + 1, self.machines[&id].clock.clone());
+        let contacts: Vec<_> = self.machines.keys().filter(|other| **other != id).copied().map(NodeId).collect();
+        let (random, tasks) = (SeededRandom::new(id), Arc::<TestTasks>::default());
+        let environment = Environment { clock: clock.clone(), random, tasks, budget: Arc::default() };
+        let network = self.network.connect(NodeId(id), Some(environment.tasks.clone()));
+        let confirmed = rebuild::request(&environment, &*network, &contacts, self.info(id, starts)).await;
+        self.kill(id);
+        let empty = Machine { starts, ..Machine::new(clock, false) };
+        rebuild::record(empty.rows.clone(), confirmed?).unwrap();
+        self.machines.insert(id, empty);
+        Ok(())
+    }
+
     /// Starts a node's process and lets it run for 1 ms. The returned channel receives the result of the start.
     pub async fn launch(&mut self, id: u64) -> oneshot::Receiver<Result<(), ClusterError>> {
         let start = self.info(id, self.machines[&id].starts + 1);
