@@ -3,7 +3,7 @@
 use super::{Damage, Disk};
 use crate::{impairments::Impairment, members::transfer_leadership_to_any};
 use futures::{StreamExt, future::join_all, stream};
-use stator_catalog::{Resizes, rebuild::recent_rebuilds};
+use stator_catalog::{Resizes, placement::has_majority, rebuild::recent_rebuilds};
 use stator_consensus::{ConsensusError, Group};
 use stator_environment::{DamagedFile, DiskError};
 use stator_item::{NodeId, PartitionId, ReplicaId};
@@ -43,6 +43,8 @@ enum Step {
     /// It must first transfer its leadership to one of these nodes.
     Transfer(Group, BTreeSet<NodeId>),
     Wait,
+    /// It is not open, perhaps because that needs the file.
+    Closed,
     /// No live node has an intact replica.
     NoCopy,
 }
@@ -144,8 +146,8 @@ impl Disk {
     async fn prepare(&self, repair: &mut Repair) -> Option<Vec<(Arc<Replica>, Option<ReplicaId>)>> {
         let deps = &self.host.deps;
         // While its compactions fail, the node takes ever fewer writes, and so is no longer of use to a majority.
-        let is_urgent = deps.environment.clock.elapsed() >= repair.found_at + self.host.settings.rebuild_wait
-            || !deps.rows.write_delay().is_zero();
+        let is_late = deps.environment.clock.elapsed() >= repair.found_at + self.host.settings.rebuild_wait;
+        let is_urgent = is_late || !deps.rows.write_delay().is_zero();
         let (mut ready, mut transfers, mut is_blocked) = (Vec::new(), Vec::new(), false);
         repair.affected.retain(|partition| *partition == PartitionId::CATALOG || deps.claims.get(*partition).is_some());
         repair.without_copy.clear();
@@ -156,7 +158,8 @@ impl Disk {
             match step {
                 Step::Discard(replica, leader) => ready.push((replica, leader)),
                 Step::Transfer(group, nodes) => transfers.push((group, nodes)),
-                Step::Wait => {}
+                Step::Closed if is_late => self.stop_for_rebuild(*partition, &alive),
+                Step::Wait | Step::Closed => {}
                 Step::NoCopy => _ = repair.without_copy.insert(*partition),
             }
         }
@@ -169,7 +172,7 @@ impl Disk {
     /// entries, which reads no rows, whereas a discarded replica only votes.
     fn next_step(&self, partition: PartitionId, alive: &BTreeSet<NodeId>, is_urgent: bool) -> Step {
         let (host, catalog) = (&self.host, self.host.client.copy.catalog());
-        let Some(replica) = host.replica(partition) else { return Step::Wait };
+        let Some(replica) = host.replica(partition) else { return Step::Closed };
         let (group, leadership) = (replica.group().clone(), replica.leadership());
         if group.is_installing() {
             return Step::Discard(replica, None);
@@ -194,6 +197,20 @@ impl Disk {
         match leadership.leader.filter(|(_, node)| intact.contains(node) && group.knows_leader()) {
             Some((leader, _)) if !is_changing && (is_urgent || !is_needed) => Step::Discard(replica, Some(leader)),
             _ => Step::Wait,
+        }
+    }
+
+    /// Stops the node so that it is [rebuilt](super::rebuild), because only an open replica can be discarded. Does
+    /// nothing while the cluster may need the node.
+    fn stop_for_rebuild(&self, partition: PartitionId, alive: &BTreeSet<NodeId>) {
+        let (host, catalog) = (&self.host, self.host.client.copy.catalog());
+        let is_intact = |node: &NodeId| *node != host.node && host.impairments.has_intact_replica(*node, partition);
+        let intact = alive.iter().copied().filter(is_intact).collect();
+        if catalog.joined_nodes().all(|node| alive.contains(&node.id))
+            && catalog.partition(partition).is_some_and(|it| has_majority(&catalog, &it.members, &intact))
+        {
+            let error = DiskError::DamagedFile(format!("the replica of partition {partition} cannot be opened"));
+            host.deps.failure.send_replace(Some(error.to_string()));
         }
     }
 
