@@ -195,6 +195,7 @@ def test_damaged_archive_file_fails_a_manual_backup_but_not_the_backup_on_table_
         damage(max((tmp_path / "archive" / "data" / table).rglob(pattern), key=lambda path: path.stat().st_size))
     assert "the backup failed" in stator(node, "backup", "create", "orders", exits=1)
     drop_table(client, "deleted")
+    wait_until(lambda: "deleted" not in client.list_tables()["TableNames"], description="the end of the deletion")
     stator(node, "restore", "deleted")
     assert items(client, "deleted") == numbered(9)
 
