@@ -247,9 +247,14 @@ pub(crate) fn full_builder(seed: u64) -> ScenarioResult {
         let partition = restore_until(fixture, &arn, Step::Created).await?;
         let builder = partition.members[0].node;
         fixture.ctx.cluster.disk(builder, |disk| disk.rows.set_nearly_full(true));
-        check_restored(fixture).await?;
-        ensure(partitions(fixture)[0].id != partition.id, || "the full node built its partition".to_owned())?;
+        let is_built_elsewhere = |fixture: &ArchiveFixture<'_>| {
+            let first = partitions(fixture)[0].id;
+            first != partition.id && !loading::is_building(&fixture.catalog(), first)
+        };
+        fixture.wait_until("a build on another node", is_built_elsewhere).await?;
+        // The index's backfill waits for room on all of its nodes.
         fixture.ctx.cluster.disk(builder, |disk| disk.rows.set_nearly_full(false));
+        check_restored(fixture).await?;
         check_replicas_and_delete(fixture).await
     })
 }
