@@ -178,6 +178,7 @@ fn rebuild_is_refused_while_another_replica_of_a_partition_is_damaged() {
         cluster.settings.rebuild_wait = super::rebuild::CONFIRMATION_TIMEOUT + 20 * SECOND;
         let [table, _] = two_tables(cluster, &[1, 2, 3]).await;
         cluster.kill(1);
+        sleep(3 * SECOND).await;
         damage_items(cluster, 2, table);
         assert_eq!(items(cluster, 2), None);
         sleep(5 * SECOND).await;
