@@ -138,8 +138,10 @@ def main():
     if arguments.days < 3 or arguments.rate < 1 or arguments.items < 1_000:
         parser.error("use at least 3 days, 1 write a second and 1000 items")
     if not os.environ.get("ENDURANCE_NAMESPACE"):
-        # In a mount namespace of its own, any user may mount the small disks.
-        command = ["unshare", "--map-root-user", "--mount", *sys.orig_argv]
+        # In namespaces of its own, any user may mount the small disks. It keeps its id, because a node that is root
+        # needs a second user for its functions.
+        user = ["--map-current-user", "--keep-caps"] if os.geteuid() else []
+        command = ["unshare", *user, "--mount", *sys.orig_argv]
         os.execvpe("unshare", command, os.environ | {"ENDURANCE_NAMESPACE": "1"})
     folder = arguments.out.resolve()
     for name in ("home", "away", "archive"):

@@ -54,7 +54,7 @@ class Faults:
     def _replace(self):
         first, lost, new = self._cluster.nodes[0], self._cluster.nodes[-1], self._run.deployment.spare
         address = lost.arguments[lost.arguments.index("--peer-listen") + 1]
-        (number,) = [node["id"] for node in first.status()["nodes"] if node["address"] == address]
+        (number,) = [node["id"] for node in first.status()["nodes"] if node["peer_address"] == address]
         self._run.record_event("replacement", lost.data.name)
         if self._damage and self._damage[0].is_relative_to(lost.data):
             self._damage = None
