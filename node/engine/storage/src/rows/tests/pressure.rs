@@ -1,4 +1,4 @@
-//! Tests that writers are told to wait for a backlog, and that RocksDB itself blocks none.
+//! Tests that a backlog is reported as a delay for writers, and that RocksDB itself blocks none.
 
 use super::*;
 use crate::rows::pressure::LEVEL_0_FILES;
