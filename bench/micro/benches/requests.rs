@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use stator_aws::sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, SigningKey, SigningKeyCache, verify};
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
 use stator_commands::{
     Command, Reply,
     items::{GetReply, PageReply, WriteReply},
@@ -112,14 +112,14 @@ fn query_returning(items: Vec<Item>) -> Iteration {
     let count = items.len() as u64;
     Box::new(move |out| {
         let mut paging = Query::parse(body.as_bytes()).and_then(|query| query.paging(&table)).expect("a valid query");
-        black_box(paging.page(TokenRange::ALL));
+        black_box(paging.page(KeySpan::ALL));
         let mut json = Vec::with_capacity(items.iter().map(|item| item.len() * 5 / 4).sum());
         for item in &items {
             json.push(b',');
             write_row_item_json(item, &mut json).expect("an item");
         }
         let reply = PageReply { items: vec![json.into()], count, scanned_count: count, ..PageReply::default() };
-        paging.absorb(TokenRange::ALL, reply);
+        paging.absorb(KeySpan::ALL, reply);
         let mut written = Vec::new();
         paging.render(&table, &mut written, out);
         black_box(written);

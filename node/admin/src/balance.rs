@@ -11,6 +11,7 @@ use stator_cluster::{
     Node,
     balance::{self, BalancerStatus, NodeStatus},
 };
+use stator_item::KeyPosition;
 use stator_proto::admin::{Balance, NodeBalance, PartitionChange, partition_change::Kind};
 use std::{collections::BTreeMap, fmt};
 
@@ -49,6 +50,21 @@ pub(super) fn full_disk_notices(balancer: Option<&BalancerStatus>) -> Vec<String
         ))
     });
     notices.chain(disk::space_notices(&status.space)).collect()
+}
+
+/// Names the partitions that are far above the split size and cannot split. Each must fit on one disk.
+pub(super) fn oversized_warnings(catalog: &Catalog, balancer: Option<&BalancerStatus>) -> Vec<String> {
+    let warnings = balancer.into_iter().flat_map(|status| &status.oversized).map(|oversized| {
+        let reason = match Resizes(catalog).splits_by_sort_key(oversized.table) {
+            true => format!("most of its keys have the same first {} bytes. Shorten them", KeyPosition::KEY_BYTES),
+            false => "most of it has one partition key, which a local index, a vector index or a service needs in one \
+                      partition. Spread the data over more partition keys"
+                .to_owned(),
+        };
+        let (partition, table) = (oversized.partition, table_name(catalog, oversized.table));
+        format!("partition {partition} of {table} has {} and cannot split: {reason}", Size(oversized.bytes))
+    });
+    warnings.collect()
 }
 
 fn resizes(catalog: &Catalog) -> Vec<PartitionChange> {
@@ -104,6 +120,7 @@ pub(super) fn encode_metrics(node: &Node, encoder: &mut DescriptorEncoder<'_>) -
         ("stator_balance_moves", "Replica moves in progress", status.moves.len()),
         ("stator_balance_presumed_lost_nodes", "Dead nodes whose replicas are replaced", status.presumed_lost.len()),
         ("stator_balance_hot_keys", "Partition keys whose load no split can divide", status.hot_keys.len()),
+        ("stator_balance_oversized_partitions", "Partitions whose size no split can divide", status.oversized.len()),
     ] {
         ConstGauge::new(value as i64).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
     }

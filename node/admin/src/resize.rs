@@ -123,7 +123,7 @@ impl ResizeCall {
         self.check(catalog, sources)?;
         let (change, verb) = match sources {
             [source] => {
-                let cut = selection::middle(source.tokens);
+                let Some(cut) = source.span.middle() else { return Ok(false) };
                 (ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut }, "split")
             }
             [left, right] => match move_towards(right, left) {
@@ -177,7 +177,13 @@ impl ResizeCall {
                 }
                 Ok(())
             }
-            _ => sources.iter().try_for_each(|source| Resizes(catalog).check_split(source.id)).map_err(refuse),
+            _ => {
+                sources.iter().try_for_each(|source| Resizes(catalog).check_split(source.id)).map_err(refuse)?;
+                if sources.iter().any(|source| source.span.middle().is_none()) {
+                    return Err(refuse("it holds one partition key, which splits by itself when large or busy".into()));
+                }
+                Ok(())
+            }
         }
     }
 
@@ -194,7 +200,7 @@ impl ResizeCall {
                 let catalog = newest_catalog(&self.node).await;
                 let has_changed = sources.iter().any(|source| {
                     has_plan(&catalog, source.id)
-                        || catalog.routing().partition(source.table, source.tokens.first) != Some(source)
+                        || catalog.routing().partition(source.table, source.span.first) != Some(source)
                 });
                 if has_changed { Ok(false) } else { Err(change_error_status(&error)) }
             }
@@ -213,10 +219,10 @@ impl ResizeCall {
         )))
     }
 
-    /// Returns the partitions that now own the tokens of the sources.
+    /// Returns the partitions that now own the keys of the sources.
     fn successors(&self, sources: &[Arc<PartitionDescription>]) -> Result<Vec<Arc<PartitionDescription>>, Status> {
         let mut partitions = self.subject.partitions(&self.node.catalog())?;
-        partitions.retain(|found| sources.iter().any(|source| source.tokens.intersection(&found.tokens).is_some()));
+        partitions.retain(|found| sources.iter().any(|source| source.span.intersection(&found.span).is_some()));
         Ok(partitions)
     }
 

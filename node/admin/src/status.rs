@@ -105,6 +105,7 @@ impl Administration {
             tables: catalog.tables().map(|description| table(description)).collect(),
             warnings: [
                 disk::space_warnings(&space),
+                balance::oversized_warnings(&catalog, balancer.as_ref()),
                 anti_entropy::warnings(&verifications, &self.data),
                 archive_health::warnings(&catalog, &node_health.archive_failures(), now_ms, &self.data),
                 node_health.warnings(&answering),
@@ -212,8 +213,8 @@ impl ClusterSnapshot {
             id: partition.id.0,
             table_id: partition.table.0,
             table: table_name(catalog, partition.table),
-            first_token: partition.tokens.first.0,
-            last_token: partition.tokens.last.0,
+            first_token: partition.span.first.token().0,
+            last_token: partition.span.last.token().0,
             epoch: partition.epoch,
             leader: leader.map_or(0, |(node, _)| node.0),
             items,

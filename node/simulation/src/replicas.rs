@@ -8,7 +8,7 @@ use bytes::Bytes;
 use stator_catalog::{Catalog, Member, PartitionDescription, learners, recovery::history_hash, voters};
 use stator_cluster::ReplicaDigest;
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
-use stator_item::{NodeId, PartitionId, TableId, Token};
+use stator_item::{NodeId, PartitionId, key::row_key_position};
 use stator_replica::{check_stored, check_stored_indexes, stored_partitions};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
@@ -190,15 +190,13 @@ pub(crate) fn rows_of(rows: &dyn Rows, family: Family, numbers: &[u64]) -> Vec<(
     found
 }
 
-/// Returns the partition that owns a row. Item keys start with the table ID (8 bytes), index number (2) and partition
-/// key hash (8). All other keys start with the partition ID (8).
+/// Returns the partition that owns a row. All keys but those of items start with the partition ID (8 bytes).
 fn owner(catalog: &Catalog, family: Family, key: &[u8]) -> Option<PartitionId> {
-    let number = |at: usize| Some(u64::from_be_bytes(*key.get(at..)?.first_chunk()?));
     if family != Family::Items {
-        return number(0).map(PartitionId);
+        return Some(PartitionId(u64::from_be_bytes(*key.first_chunk()?)));
     }
-    let (table, token) = (number(0)?, number(10)?);
-    catalog.routing().partition(TableId(table), Token(token)).map(|found| found.id)
+    let (table, position) = row_key_position(key).ok()?;
+    catalog.routing().partition(table, position).map(|found| found.id)
 }
 
 /// Describes the state of every node and replica, to help debug a cluster that does not recover.

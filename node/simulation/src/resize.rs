@@ -12,7 +12,7 @@ use stator_catalog::{
 };
 use stator_cluster::Node;
 use stator_environment::Family;
-use stator_item::{NodeId, PartitionId, TableId, Token};
+use stator_item::{IndexNumber, KeyPosition, NodeId, PartitionId, TableId, Token, key::row_key_position};
 use stator_replica::{Claim, Claims};
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ pub(crate) async fn force_resizes(cluster: Arc<Cluster>) {
         tokio::time::sleep(rng.between(Duration::from_millis(50), pause_max)).await;
         let nodes: Vec<_> = cluster.nodes().into_iter().filter_map(|id| cluster.node(id)).collect();
         let Some(node) = choose(&mut rng, nodes) else { continue };
-        let Some(change) = random_change(&node.catalog(), &mut rng) else { continue };
+        let Some(change) = random_change(&cluster, &node.catalog(), &mut rng) else { continue };
         cluster.world.trace_event(|| format!("forcing {change:?}"));
         propose(node, change);
     }
@@ -47,7 +47,7 @@ fn choose<T>(rng: &mut Rng, mut all: Vec<T>) -> Option<T> {
     (!all.is_empty()).then(|| all.swap_remove(rng.below(all.len() as u64) as usize))
 }
 
-fn random_change(catalog: &Catalog, rng: &mut Rng) -> Option<Change> {
+fn random_change(cluster: &Cluster, catalog: &Catalog, rng: &mut Rng) -> Option<Change> {
     let resizes = Resizes(catalog);
     let partition =
         choose(rng, catalog.partitions().filter(|partition| partition.id != PartitionId::CATALOG).collect())?;
@@ -72,8 +72,12 @@ fn random_change(catalog: &Catalog, rng: &mut Rng) -> Option<Change> {
             None => Some(Change::Resize(ResizeChange::PlanMerge { left: left.id, right: right.id })),
         };
     }
-    let width = left.tokens.last.0 - left.tokens.first.0;
-    let cut = if rng.chance(500) { middle(left) } else { Token(left.tokens.last.0 - rng.next_u64() % width.max(1)) };
+    let (Token(first), Token(last)) = left.span.tokens().into_inner();
+    let cut = match cut_at_row(cluster, left, rng).filter(|_| resizes.splits_by_sort_key(left.table)) {
+        Some(cut) if rng.chance(500) => cut,
+        _ if rng.chance(500) => left.span.middle()?,
+        _ => Token(last - rng.next_u64() % (last - first).max(1)).start(),
+    };
     (routed.len() < PARTITIONS_MAX).then_some(Change::Resize(ResizeChange::PlanSplit {
         partition: left.id,
         epoch: left.epoch,
@@ -81,8 +85,14 @@ fn random_change(catalog: &Catalog, rng: &mut Rng) -> Option<Change> {
     }))
 }
 
-fn middle(partition: &PartitionDescription) -> Token {
-    Token(partition.tokens.first.0.midpoint(partition.tokens.last.0).saturating_add(1))
+/// Returns the position of a random row of the partition, or of a prefix of its key.
+fn cut_at_row(cluster: &Cluster, partition: &PartitionDescription, rng: &mut Rng) -> Option<KeyPosition> {
+    let rows = cluster.rows(partition.members.first()?.node)?;
+    let (start, end) = partition.span.bounds(partition.table, IndexNumber::ITEMS);
+    let mut keys: Vec<_> = rows_of(&*rows, Family::Items, &[partition.table.0]).into_iter().map(|row| row.1).collect();
+    keys.retain(|key| key[..] >= start[..] && end.as_ref().is_none_or(|end| key[..] < end[..]));
+    let key = choose(rng, keys)?;
+    Some(row_key_position(&key[..key.len().saturating_sub(rng.below(3) as usize)]).ok()?.1)
 }
 
 /// Returns the change that moves a replica, or `None` unless the partition has three voters.
@@ -96,26 +106,39 @@ fn exchange(partition: &PartitionDescription, from: NodeId, to: NodeId) -> Optio
 
 /// Splits the partition that owns `token` in the middle. Returns `false` if that has not succeeded in time.
 pub async fn split(cluster: &Cluster, table: TableId, token: Token) -> bool {
-    retire(cluster, table, token, |_, source| {
-        Some(ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut: middle(source) })
+    retire(cluster, table, token.start(), |_, source| {
+        Some(ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut: source.span.middle()? })
     })
     .await
 }
 
 /// Merges the partition that owns `token` with its right neighbour. Returns `false` if that has not succeeded in time.
 pub async fn merge(cluster: &Cluster, table: TableId, token: Token) -> bool {
-    retire(cluster, table, token, |catalog, left| {
-        let right = catalog.routing().partition(table, Token(left.tokens.last.0.checked_add(1)?))?;
+    merge_at(cluster, table, token.start()).await
+}
+
+/// Splits the partition that owns `cut` there. Returns `false` if that has not succeeded in time.
+pub async fn split_at(cluster: &Cluster, table: TableId, cut: KeyPosition) -> bool {
+    retire(cluster, table, cut, |_, source| {
+        Some(ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut })
+    })
+    .await
+}
+
+/// Like [`merge`], for the partition that owns `position`.
+pub async fn merge_at(cluster: &Cluster, table: TableId, position: KeyPosition) -> bool {
+    retire(cluster, table, position, |catalog, left| {
+        let right = catalog.routing().partition(table, left.span.last.next()?)?;
         Some(ResizeChange::PlanMerge { left: left.id, right: right.id })
     })
     .await
 }
 
-/// Proposes `plan` until the partition that owns `token` is no longer routed to.
+/// Proposes `plan` until the partition that owns `position` is no longer routed to.
 async fn retire(
     cluster: &Cluster,
     table: TableId,
-    token: Token,
+    position: KeyPosition,
     plan: impl Fn(&Catalog, &PartitionDescription) -> Option<ResizeChange>,
 ) -> bool {
     let (deadline, mut source) = (cluster.world.now() + LONG_TIMEOUT, None);
@@ -125,7 +148,7 @@ async fn retire(
             return false;
         };
         let catalog = node.catalog();
-        let Some(owner) = catalog.routing().partition(table, token) else { return false };
+        let Some(owner) = catalog.routing().partition(table, position) else { return false };
         if *source.get_or_insert(owner.id) != owner.id {
             return true;
         }
@@ -203,10 +226,8 @@ pub(crate) fn claim_problem(cluster: &Cluster, catalog: &Catalog, node: NodeId) 
     }
     let tables: Vec<u64> = catalog.partitions().map(|partition| partition.table.0).collect();
     rows_of(&*rows, Family::Items, &tables).into_iter().find_map(|(_, key, _)| {
-        // An item key starts with the table id (8 bytes), the index number (2) and the token (8).
-        let number = |at: usize| Some(u64::from_be_bytes(*key.get(at..)?.first_chunk()?));
-        let (table, token) = (TableId(number(0)?), Token(number(10)?));
-        let is_claimed = claimed.iter().any(|(_, range)| range.table == table && range.tokens.contains(token));
+        let (table, position) = row_key_position(&key).ok()?;
+        let is_claimed = claimed.iter().any(|(_, range)| range.table == table && range.span.contains(position));
         (!is_claimed).then(|| format!("node {node}: no replica claims the row {:02x?}", &key[..]))
     })
 }

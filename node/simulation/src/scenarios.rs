@@ -30,6 +30,7 @@ mod regressions;
 mod requests;
 mod resized_indexes;
 mod resized_requests;
+mod sort_keys;
 mod streams;
 pub(crate) mod sweep;
 mod transaction_retries;

@@ -7,7 +7,7 @@ use stator_cluster::{Consistency, Deadline, Node, PartitionClient, SubmitOptions
 use stator_commands::{Command, Refusal, Reply};
 use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::BoxFuture;
-use stator_item::{PartitionId, TableId, Timestamp, Token};
+use stator_item::{KeyPosition, PartitionId, TableId, Timestamp};
 use stator_workloads::{Operation, PageSource};
 use std::sync::Arc;
 
@@ -38,12 +38,12 @@ impl PartitionClient for StrongReadClient {
     fn submit(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         _: Consistency,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        self.0.submit(table, token, command, Consistency::Strong, deadline)
+        self.0.submit(table, position, command, Consistency::Strong, deadline)
     }
 
     fn new_start_ts(&self) -> Timestamp {
@@ -53,12 +53,12 @@ impl PartitionClient for StrongReadClient {
     fn submit_with_start_ts(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         start_ts: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        self.0.submit_with_start_ts(table, token, command, start_ts, deadline)
+        self.0.submit_with_start_ts(table, position, command, start_ts, deadline)
     }
 
     fn submit_to(
@@ -70,7 +70,7 @@ impl PartitionClient for StrongReadClient {
         self.0.submit_to(partition, command, SubmitOptions { consistency: Consistency::Strong, ..options })
     }
 
-    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
-        self.0.partition_of(table, token)
+    fn partition_of(&self, table: TableId, position: KeyPosition) -> Option<Arc<PartitionDescription>> {
+        self.0.partition_of(table, position)
     }
 }

@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec, Throughput};
 use stator_dynamodb_api::Operation;
-use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
+use stator_item::{KeyPart, KeyPosition, NodeId, PartitionId, TableId, Token};
 use stator_replica::Throttling;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -108,7 +108,7 @@ async fn run_scenario(cluster: &Arc<Cluster>) -> Result<Vec<String>, String> {
 }
 
 fn hot_partition(cluster: &Cluster, table: TableId) -> Option<PartitionId> {
-    Some(cluster.newest_catalog()?.routing().partition(table, Token(0))?.id)
+    Some(cluster.newest_catalog()?.routing().partition(table, Token(0).start())?.id)
 }
 
 async fn leader_of_hot(cluster: &Cluster, table: TableId) -> Option<NodeId> {
@@ -134,8 +134,8 @@ async fn work(
     for at in 0.. {
         let pk = format!("{number}/{at}");
         let Some(catalog) = cluster.newest_catalog() else { return };
-        let token = Token::of(&KeyPart::String(pk.clone()));
-        if catalog.routing().partition(table, token).is_none_or(|partition| partition.id != hot) {
+        let position = KeyPosition::of(&[KeyPart::String(pk.clone())], &[]);
+        if catalog.routing().partition(table, position).is_none_or(|partition| partition.id != hot) {
             continue;
         }
         let body = json!({"TableName": TABLE, "Item": {"pk": {"S": pk}}});

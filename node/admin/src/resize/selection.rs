@@ -2,8 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_catalog::{
-    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, Resizes, SystemTable,
-    TABLE_PARTITIONS_MAX, TokenRange,
+    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, Resizes, SystemTable, TABLE_PARTITIONS_MAX,
 };
 use stator_item::{KeyPart, KeyType, Number, PartitionId, TableId, Token};
 use stator_proto::admin::{merge_table_request as merge, split_table_request as split};
@@ -40,7 +39,7 @@ impl Subject {
         Ok(Subject { id: global.id, name: format!("index {table}/{index}"), partition_key })
     }
 
-    /// Returns the partitions in token order, without the retired ones.
+    /// Returns the partitions in key order, without the retired ones.
     pub fn partitions(&self, catalog: &Catalog) -> Result<Vec<Arc<PartitionDescription>>, Status> {
         let partitions: Vec<_> = catalog.routing().partitions(self.id).cloned().collect();
         if partitions.is_empty() || catalog.owning_table(self.id).is_none() {
@@ -141,10 +140,11 @@ impl Goal {
     /// Returns the partition to split next or the two partitions to merge next, or none if the goal is reached.
     pub fn sources(self, catalog: &Catalog, subject: &Subject) -> Result<Vec<Arc<PartitionDescription>>, Status> {
         let all = subject.partitions(catalog)?;
-        let width = |run: &[Arc<PartitionDescription>]| run[run.len() - 1].tokens.last.0 - run[0].tokens.first.0;
+        let width =
+            |run: &[Arc<PartitionDescription>]| run[run.len() - 1].span.last.token().0 - run[0].span.first.token().0;
         let sources = match self {
             Goal::Split(id) => all.chunks(1).nth(subject.position(&all, id)?),
-            Goal::SplitOwnerOf(token) => all.chunks(1).find(|run| run[0].tokens.contains(token)),
+            Goal::SplitOwnerOf(token) => all.chunks(1).find(|run| run[0].span.contains(token.start())),
             Goal::SplitTo(count) => all.chunks(1).min_by_key(|run| Reverse(width(run))).filter(|_| all.len() < count),
             Goal::Merge(id) => all.windows(2).take(subject.position(&all, id)? + 1).next_back(),
             Goal::MergeTo(count) => all.windows(2).min_by_key(|run| width(run)).filter(|_| all.len() > count),
@@ -157,11 +157,6 @@ fn checked_count(count: u64) -> Result<usize, Status> {
     usize::try_from(count).ok().filter(|_| (1..=TABLE_PARTITIONS_MAX).contains(&count)).ok_or_else(|| {
         Status::invalid_argument(format!("the number of partitions must be from 1 to {TABLE_PARTITIONS_MAX}"))
     })
-}
-
-/// Returns the first token of the upper half of a range.
-pub(super) fn middle(tokens: TokenRange) -> Token {
-    Token(tokens.first.0.midpoint(tokens.last.0).saturating_add(1))
 }
 
 /// Returns a proposal that moves one replica of `moved` to a node of `fixed`, or `None` if no such move is left. Moving

@@ -1,6 +1,6 @@
-use super::selection::{Goal, Subject, middle, move_towards};
+use super::selection::{Goal, Subject, move_towards};
 use stator_catalog::{
-    Catalog, Change, Member, PartitionDescription, Role, TokenRange,
+    Catalog, Change, KeySpan, Member, PartitionDescription, Role,
     testing::{cluster, done, spec},
 };
 use stator_item::{KeyPart, NodeId, PartitionId, ReplicaId, TableId, Token};
@@ -44,8 +44,8 @@ fn split_by_key_uses_the_token_of_the_key_and_rejects_invalid_values() {
 
 #[test]
 fn middle_of_a_range_leaves_tokens_on_both_sides() {
-    assert_eq!(middle(TokenRange::ALL), Token(1 << 63));
-    assert_eq!(middle(TokenRange { first: Token(u64::MAX - 1), last: Token::MAX }), Token::MAX);
+    assert_eq!(KeySpan::ALL.middle(), Some(Token(1 << 63).start()));
+    assert_eq!(KeySpan::of_tokens(Token(u64::MAX - 1), Token::MAX).middle(), Some(Token::MAX.start()));
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn move_before_a_merge_exchanges_one_replica_at_a_time() {
     let on = |nodes: [u64; 3]| PartitionDescription {
         id: PartitionId(1),
         table: TableId(1),
-        tokens: TokenRange::ALL,
+        span: KeySpan::ALL,
         epoch: 1,
         members: nodes.map(|id| Member { replica: ReplicaId(id), node: NodeId(id), role: Role::Voter }).to_vec(),
     };

@@ -25,6 +25,7 @@ pub struct RouteHint {
     /// The name of the table's partition key attribute.
     pub key: String,
     /// Client addresses as `host:port`: first the leader, then the followers that serve eventually consistent reads.
+    /// Empty if several partitions share the tokens.
     pub nodes: Vec<String>,
 }
 
@@ -36,7 +37,8 @@ impl RouteHint {
         let token = |name: &str| u64::from_str_radix(field(name)?, 16).ok().map(Token);
         let tokens = token("first")?..=token("last")?;
         let key = percent_decode_str(field("key")?).decode_utf8().ok()?.into_owned();
-        let nodes: Vec<String> = field("nodes")?.split(',').take(NODES_MAX).map(|node| node.trim().into()).collect();
+        let nodes: Vec<String> =
+            field("nodes")?.split_terminator(',').take(NODES_MAX).map(|node| node.trim().into()).collect();
         let is_valid =
             !tokens.is_empty() && (1..=KEY_BYTES_MAX).contains(&key.len()) && nodes.iter().all(|node| !node.is_empty());
         is_valid.then_some(RouteHint { tokens, key, nodes })
@@ -66,7 +68,7 @@ mod tests {
             "first=0; last=10000000000000000; key=k; nodes=a:1",
             "first=0; last=1; key=; nodes=a:1",
             "first=0; last=1; key=%ff; nodes=a:1",
-            "first=0; last=1; key=k; nodes=",
+            "first=0; last=1; key=k; nodes=,",
             "first=0; last=1; key=k",
         ] {
             assert_eq!(RouteHint::parse(text), None, "{text}");

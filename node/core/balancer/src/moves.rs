@@ -2,7 +2,7 @@
 
 use crate::{Mode, leaders, repair, replicas, resize, round::Round, streams};
 use stator_catalog::MembershipProposal;
-use stator_item::{NodeId, PartitionId, Token};
+use stator_item::{KeyPosition, NodeId, PartitionId};
 
 /// One action that brings the cluster closer to the desired placement.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,7 +34,7 @@ pub enum Move {
         /// The partition's current epoch.
         epoch: u64,
         /// The first token of the right successor.
-        cut: Token,
+        cut: KeyPosition,
         /// The rule that asks for the split.
         reason: Reason,
     },

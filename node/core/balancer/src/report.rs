@@ -1,7 +1,7 @@
 //! The load reports that the catalog's leader fetches from each node. A report lists only the changes since the last.
 
 use serde::{Deserialize, Serialize};
-use stator_item::{KeyPart, PartitionId, Token};
+use stator_item::{KeyPart, KeyPosition, PartitionId, Token};
 
 /// The load that one write puts on each replica, relative to one read.
 const REPLICATION_WEIGHT: f64 = 2.0;
@@ -67,10 +67,10 @@ pub struct PartitionLoad {
     pub rates: Option<Rates>,
     /// Whether the throughput limit of a single partition has throttled a request in that time.
     pub is_throttled: bool,
-    /// The cut that halves the size. `None` if the partition is small, or consists of one partition key.
-    pub size_cut: Option<Token>,
+    /// The cut that halves the size. `None` if the partition is small, or if no cut divides it.
+    pub size_cut: Option<KeyPosition>,
     /// The cut that halves the load, or that isolates the hot key. `None` if there is no such cut or too little load.
-    pub load_cut: Option<Token>,
+    pub load_cut: Option<KeyPosition>,
     /// The partition key that gets more than half of the requests.
     pub dominant_key: Option<DominantKey>,
 }

@@ -79,6 +79,11 @@ impl Settings {
         self.split_bytes.max(1 << 20).saturating_mul(4)
     }
 
+    /// Returns the size of items above which a partition that no cut divides is reported.
+    pub(crate) fn oversized_bytes(&self) -> u64 {
+        self.split_bytes.max(1 << 20).saturating_mul(4)
+    }
+
     /// Returns the size below which two partitions together may merge.
     pub(crate) fn merge_bytes(&self) -> u64 {
         self.split_bytes / 4

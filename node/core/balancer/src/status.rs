@@ -7,7 +7,7 @@ pub use crate::{
 
 use crate::{Settings, replicas::DISK_TARGET_MAX, view::ClusterView};
 use serde::{Deserialize, Serialize};
-use stator_catalog::{AcceleratorView, Catalog, Member, decommission::is_leaving, placement::target};
+use stator_catalog::{AcceleratorView, Catalog, Member, Resizes, decommission::is_leaving, placement::target};
 use stator_item::{KeyPart, NodeId, PartitionId, ReplicaId, TableId, Token};
 use std::{
     cmp::Reverse,
@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of hot keys in a status.
+/// Maximum number of hot keys, and of oversized partitions, in a status.
 const HOT_KEYS_MAX: usize = 100;
 
 /// The balance of the cluster, and the work under way to improve it.
@@ -31,6 +31,8 @@ pub struct BalancerStatus {
     pub hold_until_ms: Option<u64>,
     /// The partition keys that make their partitions hot, busiest first.
     pub hot_keys: Vec<HotKey>,
+    /// The partitions that are far above the split size but cannot split, largest first.
+    pub oversized: Vec<OversizedPartition>,
     /// The rules that wait for disk space, as of the last measurement.
     pub space: SpaceStatus,
 }
@@ -105,6 +107,17 @@ pub struct HotKey {
     pub load: u64,
 }
 
+/// A partition that is far above the split size, because no cut divides the partition key that has most of its items.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OversizedPartition {
+    /// The partition's table or global index.
+    pub table: TableId,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The size of its items and index entries.
+    pub bytes: u64,
+}
+
 impl BalancerStatus {
     pub(crate) fn of(
         catalog: &Catalog,
@@ -139,7 +152,12 @@ impl BalancerStatus {
                 let [from, to] = [removed, added].map(|members| members.iter().map(|member| member.node).collect());
                 status.moves.push(MoveStatus { partition: id, table, from, to, bytes_done, bytes_total });
             }
-            let is_alone = partition.tokens.first == partition.tokens.last;
+            let undivided = stats.filter(|stats| stats.size_cut.is_none());
+            let item_bytes = undivided.map_or(0, |stats| stats.bytes.saturating_sub(stats.log.bytes));
+            if item_bytes > settings.oversized_bytes() && !Resizes(catalog).is_retired(id) {
+                status.oversized.push(OversizedPartition { table, partition: id, bytes: item_bytes });
+            }
+            let is_alone = partition.span.token_count() == 1 && partition.span.whole_tokens().is_some();
             let hot_since = stats.and_then(|stats| stats.hot_since);
             if let Some(dominant) = stats.and_then(|stats| stats.dominant_key.as_ref())
                 && (is_alone || hot_since.is_some_and(|since| since + settings.split_after() <= view.now))
@@ -150,6 +168,8 @@ impl BalancerStatus {
         }
         status.hot_keys.sort_by_key(|key| Reverse(key.load));
         status.hot_keys.truncate(HOT_KEYS_MAX);
+        status.oversized.sort_by_key(|partition| Reverse(partition.bytes));
+        status.oversized.truncate(HOT_KEYS_MAX);
         status
     }
 }

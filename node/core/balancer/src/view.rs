@@ -1,7 +1,7 @@
 //! The state of the cluster that the rules read, besides the catalog.
 
 use crate::report::{DominantKey, Load, LogLoad, Resources};
-use stator_item::{NodeId, PartitionId, Token};
+use stator_item::{KeyPosition, NodeId, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -41,8 +41,8 @@ pub(crate) struct PartitionStats {
     /// The number of measurements in `load`, up to the length of the average.
     pub measurements: u32,
     pub is_throttled: bool,
-    pub size_cut: Option<Token>,
-    pub load_cut: Option<Token>,
+    pub size_cut: Option<KeyPosition>,
+    pub load_cut: Option<KeyPosition>,
     pub dominant_key: Option<DominantKey>,
     pub hot_since: Option<Duration>,
     pub cold_since: Option<Duration>,

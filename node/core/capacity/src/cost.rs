@@ -95,10 +95,11 @@ impl Cost {
 
 fn of_page(command: &Command, page: &PageReply, read: impl Fn(u64) -> Units) -> Units {
     let mut units = read(page.read_bytes);
-    // Only a Scan continues an earlier read. Each key range of a SELECT is rounded up on its own.
+    // Only a Scan, or a Query in a further partition, continues an earlier read.
+    // Each key range of a SELECT is rounded up on its own.
     if let Command::AdmittedRead(admitted) = command
         && let AdmittedRead::Page { page: ref request, paid_bytes } = **admitted
-        && matches!(request.range, PageRange::Tokens(_))
+        && (matches!(request.range, PageRange::Span(_)) || request.from.is_some())
     {
         let whole_request = read(paid_bytes.saturating_add(page.read_bytes));
         units = Units::of_halves(whole_request.halves() - read(paid_bytes).halves());
@@ -157,7 +158,7 @@ mod tests {
         assert_eq!(own(Ok(Reply::Get(GetReply::default()))), Units::whole(1));
     }
 
-    const HOME: ItemLocation = ItemLocation { table: TableId(1), token: Token::MIN };
+    const HOME: ItemLocation = ItemLocation { table: TableId(1), position: Token::MIN.start() };
 
     #[test]
     fn failed_condition_is_charged_by_size_of_returned_item() {
@@ -183,8 +184,9 @@ mod tests {
     fn admitted_page_costs_only_the_additional_units_of_a_scan_but_all_units_of_a_key_range() {
         let page = Page {
             index: IndexNumber::ITEMS,
-            range: PageRange::Tokens(stator_catalog::TokenRange::ALL),
+            range: PageRange::Span(stator_catalog::KeySpan::ALL.into()),
             after: None,
+            from: None,
             backward: false,
             items_max: None,
             bytes_max: u64::MAX,

@@ -50,7 +50,7 @@ impl AccessedKey {
         let of_page = |page: &Page| match &page.range {
             PageRange::Hash { hash, .. } => vec![AccessedKey { hash: vec![hash.clone()], range: Vec::new() }],
             PageRange::Compound { hash, .. } => vec![AccessedKey { hash: hash.clone(), range: Vec::new() }],
-            PageRange::Tokens(_) => Vec::new(),
+            PageRange::Span(_) => Vec::new(),
         };
         // The second round of a transactional read only rechecks item versions. Report no keys for it, because the
         // first round already counted them.

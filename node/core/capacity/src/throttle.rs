@@ -28,11 +28,11 @@ use crate::cost::{Cost, EntryCost};
 use bucket::{Bucket, Rate};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Billing, CapacityKind, GlobalIndex, PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, TableDescription, Throughput,
-    TokenRange, partitions_needed,
+    Billing, CapacityKind, GlobalIndex, KeySpan, PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, TableDescription,
+    Throughput, partitions_needed,
 };
 use stator_commands::capacity::{Limit, Throttled, Units};
-use stator_item::{PartitionId, TableId, Token, key};
+use stator_item::{KeyPosition, PartitionId, TableId, key};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The number of seconds for which unused capacity is saved as burst capacity.
@@ -119,7 +119,7 @@ pub struct Throttle {
     shortfalls: BTreeMap<Pool, CapacityGrant>,
     /// Global index partitions that are over their write limit. The key is the index id and the start of the
     /// partition's hash range. The value is the end of that range and the time until which writes are throttled.
-    full: BTreeMap<(TableId, Token), (Token, Duration)>,
+    full: BTreeMap<(TableId, KeyPosition), (KeyPosition, Duration)>,
 }
 
 impl Throttle {
@@ -135,9 +135,9 @@ impl Throttle {
     }
 
     /// Registers that this node now leads `partition`, which increases the node's share of the capacity.
-    pub fn lead(&mut self, partition: PartitionId, tokens: TokenRange, now: Duration) {
+    pub fn lead(&mut self, partition: PartitionId, span: KeySpan, now: Duration) {
         let before = self.tokens_count();
-        let tokens_count = u128::from(tokens.last.0.saturating_sub(tokens.first.0)) + 1;
+        let tokens_count = span.token_count();
         self.led.insert(partition, LedPartition { tokens_count, read: None, write: None });
         self.rescale_pools(before, now);
     }
@@ -224,15 +224,15 @@ impl Throttle {
     }
 
     fn is_full(&self, entry: &EntryCost, now: Duration) -> bool {
-        let Ok((index, token)) = key::row_key_token(&entry.row_key) else { return false };
-        let candidate = self.full.range(..=(index, token)).next_back();
-        candidate.is_some_and(|((of, _), (last, until))| *of == index && token <= *last && now < *until)
+        let Ok((index, position)) = key::row_key_position(&entry.row_key) else { return false };
+        let candidate = self.full.range(..=(index, position)).next_back();
+        candidate.is_some_and(|((of, _), (last, until))| *of == index && position <= *last && now < *until)
     }
 
-    /// Records that the global index partition covering `tokens` is over its write limit, so writes to it are throttled
+    /// Records that the global index partition covering `span` is over its write limit, so writes to it are throttled
     /// until `until`.
-    pub fn record_full(&mut self, index: TableId, tokens: TokenRange, until: Duration, now: Duration) {
-        self.full.insert((index, tokens.first), (tokens.last, until));
+    pub fn record_full(&mut self, index: TableId, span: KeySpan, until: Duration, now: Duration) {
+        self.full.insert((index, span.first), (span.last, until));
         self.full.retain(|_, (_, until)| now < *until);
     }
 

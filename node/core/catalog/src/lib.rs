@@ -55,7 +55,7 @@ pub use decommission::Decommission;
 pub use global_table::{GlobalTableChange, ReplicaAction, ReplicaUpdate};
 pub use mapping::{MappingId, StartingPosition};
 pub use partition::{
-    Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange, learners, voters,
+    KeySpan, Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, learners, voters,
 };
 pub use partition_map::{changed_partitions, partitions_on};
 pub use placement::{PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, partitions_needed};

@@ -5,8 +5,8 @@
 mod tests;
 
 use crate::{
-    AcceleratorView, Billing, Catalog, Member, ON_DEMAND_WARM, PartitionDescription, ReplicaCount, Role, SystemTable,
-    TABLE_PARTITIONS_MAX, Throughput, TokenRange,
+    AcceleratorView, Billing, Catalog, KeySpan, Member, ON_DEMAND_WARM, PartitionDescription, ReplicaCount, Role,
+    SystemTable, TABLE_PARTITIONS_MAX, Throughput,
 };
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{
@@ -137,7 +137,7 @@ impl ReplicaPlacer {
     }
 
     /// Creates a partition, places its replicas, and adds it to the catalog. Called while a change is being applied.
-    pub(crate) fn add_partition(&mut self, catalog: &mut Catalog, table: TableId, tokens: TokenRange, number: u64) {
+    pub(crate) fn add_partition(&mut self, catalog: &mut Catalog, table: TableId, span: KeySpan, number: u64) {
         catalog.last_ids.partition.0 += 1;
         let mut members = Vec::new();
         // Leave out learners: a new Raft group is bootstrapped from its voters only, so it would never know about them.
@@ -149,7 +149,7 @@ impl ReplicaPlacer {
             members.push(Member { replica: catalog.last_ids.replica, node, role });
         }
         let partition =
-            Arc::new(PartitionDescription { id: catalog.last_ids.partition, table, tokens, epoch: 1, members });
+            Arc::new(PartitionDescription { id: catalog.last_ids.partition, table, span, epoch: 1, members });
         catalog.derived.routing.put(&partition);
         catalog.placement.insert_partition(partition);
     }

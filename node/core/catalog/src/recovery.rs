@@ -191,7 +191,7 @@ fn recover_group(catalog: &mut Catalog, placer: &mut ReplicaPlacer, id: Partitio
         None => {
             resize::forget_lost(catalog, &former);
             if !is_retired {
-                placer.add_partition(catalog, former.table, former.tokens, id.0);
+                placer.add_partition(catalog, former.table, former.span, id.0);
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::{
     TableStatus, TimeToLive, decommission, loading::is_loading, placement,
 };
 use serde::{Deserialize, Serialize};
-use stator_item::{PartitionId, TableId, Token};
+use stator_item::{KeyPosition, PartitionId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The number of partitions in a cluster at which splits are refused.
@@ -27,9 +27,9 @@ const MERGED_SHARDS_MAX: usize = 16;
 /// A pending split or merge.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResizePlan {
-    /// The partitions to retire, in token order: one for a split, two for a merge.
+    /// The partitions to retire, in key order: one for a split, two for a merge.
     pub sources: Vec<PartitionId>,
-    /// The partitions to start, in token order: two for a split, one for a merge.
+    /// The partitions to start, in key order: two for a split, one for a merge.
     pub successors: Vec<PartitionDescription>,
 }
 
@@ -52,8 +52,8 @@ pub(crate) struct ResizeState {
     plans: BTreeMap<PartitionId, Arc<ResizePlan>>,
     /// The successors of each retired partition that has not been deleted yet.
     retired: rpds::RedBlackTreeMapSync<(TableId, PartitionId), Vec<PartitionId>>,
-    /// The tokens at which merges have left a boundary between two shards of a table's enabled stream.
-    shard_boundaries: rpds::RedBlackTreeSetSync<(TableId, StreamLabel, Token)>,
+    /// The positions at which merges have left a boundary between two shards of a table's enabled stream.
+    shard_boundaries: rpds::RedBlackTreeSetSync<(TableId, StreamLabel, KeyPosition)>,
 }
 
 /// A view of a catalog's pending resizes and retired partitions.
@@ -98,18 +98,18 @@ impl<'a> Resizes<'a> {
         self.0.placement.resizes.retired.keys().map(|(_, id)| *id)
     }
 
-    /// Returns the successors of a retired partition in token order, or nothing if it is not retired. They may
+    /// Returns the successors of a retired partition in key order, or nothing if it is not retired. They may
     /// themselves be retired.
     pub fn successors(self, id: PartitionId) -> &'a [PartitionId] {
         let retired = &self.0.placement.resizes.retired;
         self.0.partition(id).and_then(|partition| retired.get(&(partition.table, id))).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the partitions that owned some of this partition's tokens before it, and have not been deleted yet.
+    /// Returns the partitions that owned some of this partition's keys before it, and have not been deleted yet.
     pub fn ancestors(self, of: &PartitionDescription) -> Vec<PartitionId> {
         let sources = self.0.placement.resizes.plans.keys().filter_map(|source| self.0.partition(*source));
         let is_ancestor = |other: &&Arc<PartitionDescription>| {
-            other.table == of.table && other.id < of.id && other.tokens.intersection(&of.tokens).is_some()
+            other.table == of.table && other.id < of.id && other.span.intersection(&of.span).is_some()
         };
         self.retired(of.table).chain(sources).filter(is_ancestor).map(|ancestor| ancestor.id).collect()
     }
@@ -136,11 +136,19 @@ impl<'a> Resizes<'a> {
         })
     }
 
+    /// Returns whether a split of the table or global index may cut inside a token. Services rely on each partition key
+    /// of a system table being in one partition.
+    pub fn splits_by_sort_key(self, rows: TableId) -> bool {
+        self.0
+            .owning_table(rows)
+            .is_some_and(|table| !SystemTable::is_name(&table.name) && table.splits_by_sort_key(rows))
+    }
+
     /// Returns the reason why the catalog would refuse to split this partition now.
     pub fn check_split(self, id: PartitionId) -> Result<(), String> {
         let (partition, _) = self.check_source(id)?;
-        if partition.tokens.first == partition.tokens.last {
-            return Err("it holds a single partition key hash".to_owned());
+        if partition.span.token_count() == 1 && !self.splits_by_sort_key(partition.table) {
+            return Err("it holds a single partition key, whose items must stay in one partition".to_owned());
         }
         if self.0.partitions().len() >= PARTITIONS_MAX {
             return Err(format!("the cluster has reached its limit of {PARTITIONS_MAX} partitions"));
@@ -154,7 +162,7 @@ impl<'a> Resizes<'a> {
         let ((left, table), (right, _)) = (self.check_source(left)?, self.check_source(right)?);
         let is_changing = !table.global_indexes.iter().all(GlobalIndex::is_queryable)
             || table.time_to_live.as_ref().is_some_and(TimeToLive::is_changing);
-        let reason = if left.table != right.table || left.tokens.last.0.checked_add(1) != Some(right.tokens.first.0) {
+        let reason = if left.table != right.table || left.span.last.next() != Some(right.span.first) {
             "only neighbouring partitions of one table can merge"
         } else if self.merged_shards(left, right) > MERGED_SHARDS_MAX {
             "the merged partition would have more than 16 open shards, whose readers all read its whole change log"
@@ -170,8 +178,7 @@ impl<'a> Resizes<'a> {
     fn merged_shards(self, left: &PartitionDescription, right: &PartitionDescription) -> usize {
         let Some(stream) = self.0.table_by_id(left.table).and_then(|table| table.stream()) else { return 0 };
         let within = |partition: &PartitionDescription| {
-            let [first, last] =
-                [partition.tokens.first, partition.tokens.last].map(|at| (left.table, stream.label, at));
+            let [first, last] = [partition.span.first, partition.span.last].map(|at| (left.table, stream.label, at));
             self.0.placement.resizes.shard_boundaries.range(first..=last).filter(|boundary| **boundary != first).count()
         };
         2 + within(left) + within(right)

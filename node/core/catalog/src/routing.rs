@@ -1,14 +1,14 @@
-//! The routing table, which maps a token (partition key hash) to the partition that owns it.
+//! The routing table, which maps the position of a key to the partition that owns it.
 
 use crate::partition::PartitionDescription;
 use rpds::RedBlackTreeMapSync;
-use stator_item::{PartitionId, TableId, Token};
+use stator_item::{KeyPosition, PartitionId, TableId};
 use std::sync::Arc;
 
-/// The routing table: the partitions of all tables and global indexes, ordered by their hash ranges.
+/// The routing table: the partitions of all tables and global indexes, in key order.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Routing {
-    by_token: RedBlackTreeMapSync<(TableId, Token), Arc<PartitionDescription>>,
+    by_position: RedBlackTreeMapSync<(TableId, KeyPosition), Arc<PartitionDescription>>,
 }
 
 impl Routing {
@@ -22,22 +22,22 @@ impl Routing {
 
     pub(crate) fn put(&mut self, partition: &Arc<PartitionDescription>) {
         if partition.id != PartitionId::CATALOG {
-            self.by_token.insert_mut((partition.table, partition.tokens.first), partition.clone());
+            self.by_position.insert_mut((partition.table, partition.span.first), partition.clone());
         }
     }
 
     pub(crate) fn remove(&mut self, partition: &PartitionDescription) {
-        self.by_token.remove_mut(&(partition.table, partition.tokens.first));
+        self.by_position.remove_mut(&(partition.table, partition.span.first));
     }
 
-    /// Returns the partition that owns the partition key hash (token), or `None` if the table or index does not exist.
-    pub fn partition(&self, table: TableId, token: Token) -> Option<&Arc<PartitionDescription>> {
-        let (_, partition) = self.by_token.range((table, Token::MIN)..=(table, token)).next_back()?;
-        partition.tokens.contains(token).then_some(partition)
+    /// Returns the partition that owns the position, or `None` if the table or index does not exist.
+    pub fn partition(&self, table: TableId, position: KeyPosition) -> Option<&Arc<PartitionDescription>> {
+        let (_, partition) = self.by_position.range((table, KeyPosition::MIN)..=(table, position)).next_back()?;
+        partition.span.contains(position).then_some(partition)
     }
 
-    /// Returns a table's partitions in the order of their hash ranges.
+    /// Returns a table's partitions in key order.
     pub fn partitions(&self, table: TableId) -> impl DoubleEndedIterator<Item = &Arc<PartitionDescription>> {
-        self.by_token.range((table, Token::MIN)..=(table, Token::MAX)).map(|(_, partition)| partition)
+        self.by_position.range((table, KeyPosition::MIN)..=(table, KeyPosition::MAX)).map(|(_, partition)| partition)
     }
 }

@@ -140,8 +140,8 @@ impl<'s> Source<'s> {
 
     /// Checks that every item that belongs in the index has a correct entry there.
     fn check_items(&self, receivers: &[Stored<'_>], report: &mut CheckReport) -> Result<(), ReadError> {
-        let tokens = self.state.tokens;
-        let bounds = key::token_bounds(self.table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
+        let span = self.state.span;
+        let bounds = span.bounds(self.table.id, IndexNumber::ITEMS);
         visit_all(self.rows, FamilyKind::Items, &bounds, |row_key, stored| {
             self.check_item((row_key, stored), receivers, report)
         })
@@ -155,8 +155,9 @@ impl<'s> Source<'s> {
     ) -> Result<(), ReadError> {
         // Skip rows that cannot be decoded: the partition's own integrity check reports them.
         let Ok(Some(entry)) = self.entry(stored) else { return Ok(()) };
-        let (_, token) = key::row_key_token(&entry.row_key).map_err(|error| ReadError::damaged("row key", error))?;
-        let Some(number) = receivers.iter().position(|(receiver, _)| receiver.tokens.contains(token)) else {
+        let (_, position) =
+            key::row_key_position(&entry.row_key).map_err(|error| ReadError::damaged("row key", error))?;
+        let Some(number) = receivers.iter().position(|(receiver, _)| receiver.span.contains(position)) else {
             return Ok(());
         };
         if !self.must_agree(number, row_key) || !self.is_backfilled(row_key) {
@@ -182,8 +183,8 @@ fn check_entries(
     report: &mut CheckReport,
 ) -> Result<(), ReadError> {
     let Some(source) = sources.first() else { return Ok(()) };
-    let tokens = receiver.tokens;
-    let bounds = key::token_bounds(source.index.id, IndexNumber::ITEMS, tokens.first, tokens.last);
+    let span = receiver.span;
+    let bounds = span.bounds(source.index.id, IndexNumber::ITEMS);
     visit_all(*rows, FamilyKind::Items, &bounds, |row_key, _| check_entry(sources, number, row_key, report))
 }
 
@@ -196,8 +197,8 @@ fn check_entry(
     let Some(first) = sources.first() else { return Ok(()) };
     // Skip keys that cannot be decoded: the partition's own integrity check reports them.
     let Ok((_, item_key)) = global_index::parse_row_key(first.table, first.index, row_key) else { return Ok(()) };
-    let token = item_key.token();
-    let Some(source) = sources.iter().find(|source| source.state.tokens.contains(token)) else {
+    let position = item_key.position();
+    let Some(source) = sources.iter().find(|source| source.state.span.contains(position)) else {
         return Ok(());
     };
     let item = item_row_key(source.table, &item_key);

@@ -4,7 +4,7 @@
 use crate::{CheckReport, Summary, hex};
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_commands::items::IndexCount;
-use stator_item::{IndexNumber, KeyPart, key, row, size};
+use stator_item::{IndexNumber, KeyPart, row, size};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, global_index::parse_row_key};
 use std::ops::ControlFlow;
 
@@ -15,8 +15,8 @@ pub(super) fn check_entries(
     report: &mut CheckReport,
 ) -> Result<(), ReadError> {
     let Some(index) = table.global_index_by_id(state.table) else { return Ok(()) };
-    let tokens = state.tokens;
-    let bounds = key::token_bounds(index.id, IndexNumber::ITEMS, tokens.first, tokens.last);
+    let span = state.span;
+    let bounds = span.bounds(index.id, IndexNumber::ITEMS);
     let mut found = IndexCount::default();
     rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |row_key, stored| {
         report.index_entries += 1;

@@ -69,7 +69,7 @@ pub fn check(state: &Summary<'_>, rows: &dyn ReadRows) -> Result<CheckReport, Re
             let mut totals = check_items(state, table, rows, &mut report)?;
             if table.name == SystemTable::MESSAGES.name() {
                 let reader = Reader { space: KeySpace { table: table.id }, rows };
-                let bytes = reader.stored_bytes(state.tokens.first..=state.tokens.last)?;
+                let bytes = reader.stored_bytes(state.span.tokens())?;
                 totals.by_index.insert(MESSAGES, IndexCount { index: MESSAGES, items: 0, bytes });
             }
             check_indexes(state, table, totals.collections, rows, &mut report)?;
@@ -109,8 +109,8 @@ fn check_items(
     rows: &dyn ReadRows,
     report: &mut CheckReport,
 ) -> Result<RowTotals, ReadError> {
-    let tokens = state.tokens;
-    let bounds = key::token_bounds(table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
+    let span = state.span;
+    let bounds = span.bounds(table.id, IndexNumber::ITEMS);
     let mut totals = RowTotals::default();
     visit_all(rows, FamilyKind::Items, &bounds, |row_key, stored| {
         report.items += 1;
@@ -174,7 +174,7 @@ fn check_expiry(
 ) -> Result<(), ReadError> {
     let Some((attribute, backfill)) = state.expiry_index else { return Ok(()) };
     let Ok(row::Row { encoded_item, .. }) = row::split_row(stored) else { return Ok(()) };
-    let Some(due) = expiry::row_of(attribute, state.tokens.first, row_key, encoded_item)? else {
+    let Some(due) = expiry::row_of(attribute, &state.span, row_key, encoded_item)? else {
         return Ok(());
     };
     let is_indexed = match backfill {
@@ -291,8 +291,8 @@ fn count_rows(
     index: IndexNumber,
     rows: &dyn ReadRows,
 ) -> Result<u64, ReadError> {
-    let tokens = state.tokens;
-    let bounds = key::token_bounds(table.id, index, tokens.first, tokens.last);
+    let span = state.span;
+    let bounds = span.bounds(table.id, index);
     let mut count = 0;
     rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |_, _| {
         count += 1;
@@ -303,7 +303,7 @@ fn count_rows(
 
 fn check_empty(state: &Summary<'_>, rows: &dyn ReadRows, report: &mut CheckReport) -> Result<(), ReadError> {
     let mut found = None;
-    for bounds in every_items_bounds(state.table, state.tokens) {
+    for bounds in every_items_bounds(state.table, state.span) {
         rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |row_key, _| {
             found = Some(hex(row_key));
             ControlFlow::Break(())

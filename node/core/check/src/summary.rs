@@ -1,6 +1,6 @@
 //! The input of the checks: the state of a partition against which its rows are compared.
 
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     global_indexes::{Backfill, Positions, Received},
@@ -16,8 +16,8 @@ pub struct Summary<'s> {
     pub partition: PartitionId,
     /// The table or global index that the partition belongs to.
     pub table: TableId,
-    /// The partition's range of partition key hashes.
-    pub tokens: TokenRange,
+    /// The partition's span.
+    pub span: KeySpan,
     /// The table's description. `None` before the first description, and after the table is deleted.
     pub description: Option<&'s TableDescription>,
     /// Whether a split or merge has retired the partition. The item rows in its range then belong to its successors.
@@ -60,15 +60,15 @@ impl Summary<'_> {
     /// changes. Returns `None` if it has changes that the replica of `source` lacks, or may still lack changes of the
     /// source's predecessors.
     pub(crate) fn position(&self, source: &Summary<'_>, feed: FeedSummary<'_>) -> Option<SequenceNumber> {
-        let known = self.received.of_source(source.tokens, feed.start_sequence);
+        let known = self.received.of_source(source.span, feed.start_sequence);
         let has_predecessors_changes =
-            !source.has_predecessors || self.received.has_reached(source.tokens, self.tokens, feed.start_sequence);
+            !source.has_predecessors || self.received.has_reached(source.span, self.span, feed.start_sequence);
         // If the replica has the last delivery before the cursor, no later record up to the cursor concerns it.
-        let position = |(tokens, delivered): (TokenRange, SequenceNumber)| match known.lowest(tokens) {
+        let position = |(span, delivered): (KeySpan, SequenceNumber)| match known.lowest(span) {
             lowest if lowest >= delivered => lowest.max(feed.cursor),
             lowest => lowest,
         };
-        let lowest = feed.delivered.ranges(self.tokens).into_iter().map(position).min();
-        lowest.filter(|_| has_predecessors_changes && known.highest(self.tokens) <= source.last_change)
+        let lowest = feed.delivered.ranges(self.span).into_iter().map(position).min();
+        lowest.filter(|_| has_predecessors_changes && known.highest(self.span) <= source.last_change)
     }
 }

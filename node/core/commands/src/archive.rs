@@ -5,7 +5,7 @@ use crate::{command::impl_ask, items::IndexCount};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    TableDescription, TokenRange,
+    KeySpan, TableDescription,
     archive::{ChainId, PointInTime},
 };
 use stator_changelog::SequenceNumber;
@@ -158,7 +158,7 @@ pub struct ArchiveLog {
     /// Whether a prepared transaction may still commit here, possibly with a time in the past.
     pub has_intents: bool,
     /// The partitions that continue the log, in token order. Empty unless the partition has retired.
-    pub successors: Vec<(PartitionId, TokenRange)>,
+    pub successors: Vec<(PartitionId, KeySpan)>,
 }
 
 impl_ask!(DescribeArchiveLog, ArchiveLog(Box<ArchiveLog>));

@@ -92,6 +92,7 @@ macro_rules! define_command {
         /// A request to a partition. The `api` crate has already validated it, so the partition checks only the rules
         /// that depend on its own state: conditions, sizes after an update, index keys, and that it owns the key.
         #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+        #[allow(clippy::large_enum_variant, reason = "a box would cost each Query an allocation")]
         pub enum Command {
             $($(#[$doc])* $name($held),)+
         }
@@ -206,7 +207,7 @@ macro_rules! with_commands {
             /// Reads the replication progress of each other region.
             read DescribeRegionFeeds(DescribeRegionFeeds as DescribeRegionFeeds),
             /// Records the time up to which all writes of another region have arrived.
-            write Watermark(Watermark as Watermark),
+            write Watermark(Watermark as Box<Watermark>),
             /// Reads an item or a page for a cache.
             read Load(Load as Box<Load>),
             /// Returns a start timestamp that a new write can use without being rejected as too old.

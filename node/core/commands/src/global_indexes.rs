@@ -4,16 +4,16 @@
 mod positions;
 mod session;
 
-pub use positions::{Positions, Received, TokenMap};
+pub use positions::{Positions, Received, SpanMap};
 pub use session::{Receiver, Session, SessionError};
 
 use crate::{capacity::Units, command::impl_ask};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_changelog::SequenceNumber;
 use stator_format::first_version;
-use stator_item::{TableId, Timestamp, Token, key};
+use stator_item::{KeyPosition, TableId, Timestamp, key};
 use stator_rows::global_index::IndexRow;
 use std::{sync::Arc, time::Duration};
 
@@ -23,8 +23,8 @@ use std::{sync::Arc, time::Duration};
 pub struct Delivery {
     /// The global index that the rows belong to.
     pub index: TableId,
-    /// The hash range of the table partition that sent these changes.
-    pub source: TokenRange,
+    /// The span of the table partition that sent these changes.
+    pub source: KeySpan,
     /// The change log position at which the table partition learned of the index. An index partition that has received
     /// nothing from this table partition expects changes from here on.
     pub start_sequence: SequenceNumber,
@@ -168,13 +168,12 @@ impl Backfill {
         if *left == Backfill::Done { right.clone() } else { left.clone() }
     }
 
-    /// Returns the backfill progress of the left and the right half of a partition that is split at the partition key
-    /// hash `at`.
-    pub fn split(&self, at: Token) -> (Backfill, Backfill) {
+    /// Returns the backfill progress of the left and the right half of a partition that is split at `at`.
+    pub fn split(&self, at: KeyPosition) -> (Backfill, Backfill) {
         match self {
             Backfill::Done => (Backfill::Done, Backfill::Done),
-            Backfill::UpTo(row_key) => match key::row_key_token(row_key) {
-                Ok((_, token)) if token >= at => (Backfill::Done, self.clone()),
+            Backfill::UpTo(row_key) => match key::row_key_position(row_key) {
+                Ok((_, position)) if position >= at => (Backfill::Done, self.clone()),
                 _ => (self.clone(), Backfill::UpTo(Bytes::new())),
             },
         }

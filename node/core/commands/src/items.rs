@@ -1,18 +1,24 @@
 //! Commands that read and write items, and their replies.
 
+mod bounds;
 mod index_keys;
 mod replies;
 
+pub use bounds::PageKeys;
 pub use index_keys::{WriteKind, check_index_keys, check_keys};
 pub use replies::{GetReply, GlobalWrite, IndexCount, PageReply, WriteReply};
 
-use crate::command::{Command, impl_ask};
+use crate::{
+    admission::AdmittedRead,
+    caches::Load,
+    command::{Command, impl_ask},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_changelog::ChangedBy;
 use stator_expression::{Condition, Projection, RangeCondition, Update};
-use stator_item::{IndexNumber, Key, KeyPart, row};
+use stator_item::{IndexNumber, Key, KeyPart, KeyPosition, row};
 use stator_rows::ReadError;
 
 /// DynamoDB's `ReturnValues`: the attributes that a write returns.
@@ -92,10 +98,12 @@ pub struct Get {
 pub struct Page {
     /// The local index to read, or `IndexNumber::ITEMS` for the table itself or a global index.
     pub index: IndexNumber,
-    /// The range of keys or of partition key hashes to read.
+    /// The keys to read.
     pub range: PageRange,
     /// The position after which reading resumes (`ExclusiveStartKey`). No item needs to exist there.
     pub after: Option<Position>,
+    /// For a Query that continues in another partition, the position at which it does: [`PageReply::rest`].
+    pub from: Option<Box<KeyPosition>>,
     /// Whether to read in descending key order (`ScanIndexForward` is false).
     pub backward: bool,
     /// Maximum number of items to evaluate, counted before filtering (`Limit`).
@@ -136,8 +144,8 @@ pub enum PageRange {
         /// The condition on the range key, or `None` for all items with the hash key.
         range: Option<RangeCondition>,
     },
-    /// A Scan of a range of partition key hashes: all of them, or one segment of a parallel Scan.
-    Tokens(TokenRange),
+    /// A Scan of a span, all of which the partition must own.
+    Span(Box<KeySpan>),
     /// A Query of a global index: all parts of the hash key, exact values for the leading range key parts, and an
     /// optional condition on the next part.
     Compound {
@@ -175,6 +183,22 @@ impl_ask!(Page, Page(PageReply));
 impl_ask!(Count, Counts(Vec<IndexCount>));
 
 impl Command {
+    /// Returns the page of a Query or Scan that this command reads, if any.
+    pub fn page(&self) -> Option<&Page> {
+        match self {
+            Command::Page(page) => Some(page),
+            Command::Load(load) => match &**load {
+                Load::Page(page) => Some(page),
+                Load::Item(_) => None,
+            },
+            Command::AdmittedRead(read) => match &**read {
+                AdmittedRead::Page { page, .. } => Some(page),
+                AdmittedRead::TransactGet(_) => None,
+            },
+            _ => None,
+        }
+    }
+
     /// Sets the originator of a put, update or delete. Has no effect on other commands.
     pub fn set_writer(&mut self, by: ChangedBy) {
         match self {

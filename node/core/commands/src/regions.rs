@@ -6,7 +6,7 @@ pub mod anti_entropy;
 use crate::{command::impl_ask, global_indexes::Backfill};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_changelog::{ChangedBy, SequenceNumber};
 use stator_item::{Key, RegionId, Timestamp};
 use std::collections::BTreeSet;
@@ -143,14 +143,14 @@ pub struct Conflict {
 
 impl_ask!(Merge, Merged(MergeReply));
 
-/// Announces that all writes from `region` in the hash range `tokens` with a version before `up_to_ms` have been
+/// Announces that all writes from `region` in `span` with a version before `up_to_ms` have been
 /// delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Watermark {
     /// The sending region.
     pub region: RegionId,
-    /// The hash range of the sending partition.
-    pub tokens: TokenRange,
+    /// The span of the sending partition.
+    pub span: KeySpan,
     /// Exclusive upper bound on the delivered versions, in milliseconds since 1970.
     pub up_to_ms: u64,
 }

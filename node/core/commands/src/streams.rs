@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{KeySchema, StreamLabel, StreamView};
 use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardId, StreamSegment};
 use stator_format::first_version;
-use stator_item::{PartitionId, Token};
+use stator_item::{KeyPosition, PartitionId};
 use std::ops::RangeInclusive;
 
 /// Maximum number of records per read (AWS: GetRecords returns up to 1,000).
@@ -108,6 +108,7 @@ pub struct ArchivedRead {
 
 /// What an [`ArchivedRead`] reads from its segment.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a read has only one")]
 pub enum ArchivedQuery {
     /// The position of the first record that was created at or after a time.
     Since {
@@ -124,8 +125,8 @@ pub enum ArchivedQuery {
         view: StreamView,
         /// The shard's last record, if it is closed.
         ending: Option<SequenceNumber>,
-        /// The tokens of the shard's range, if one is read.
-        tokens: Option<RangeInclusive<Token>>,
+        /// The keys of the shard's range, if one is read.
+        span: Option<RangeInclusive<KeyPosition>>,
     },
 }
 

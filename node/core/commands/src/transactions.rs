@@ -16,7 +16,7 @@ pub use commands::{
 };
 
 use serde::{Deserialize, Serialize};
-use stator_item::{TableId, Timestamp, Token};
+use stator_item::{KeyPosition, TableId, Timestamp};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Minimum time in milliseconds that a `ClientRequestToken` is remembered (AWS: ten minutes after the request that used
@@ -79,14 +79,14 @@ impl TransactionId {
     }
 }
 
-/// Locates an item or a transaction's decision by table and partition key hash (token), so the location stays valid
+/// Locates an item or a transaction's decision by table and key position, so the location stays valid
 /// when partitions split or merge.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ItemLocation {
     /// The table that contains the item.
     pub table: TableId,
-    /// The hash of the item's partition key.
-    pub token: Token,
+    /// The item's position.
+    pub position: KeyPosition,
 }
 
 /// A `ClientRequestToken` with a hash of the request that it was sent with.

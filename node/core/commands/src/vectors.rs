@@ -3,7 +3,7 @@
 use crate::command::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_expression::{Projection, SearchFilter};
 use stator_item::KeyPart;
 
@@ -36,11 +36,12 @@ impl_ask!(Search, SearchResult(SearchResult));
 
 /// The part of a vector index that a search scans.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a search has only one")]
 pub enum SearchRange {
     /// The entries with this value of the index's hash key.
     Hash(KeyPart),
-    /// The index entries whose partition key hash (token) is in this range.
-    Tokens(TokenRange),
+    /// The index entries in this span.
+    Span(KeySpan),
 }
 
 /// The result of one page of a vector search.

@@ -437,6 +437,15 @@ impl TableDescription {
         self.global_indexes.iter().find(|index| index.id == id)
     }
 
+    /// Returns whether the items of one partition key may be in several partitions of `rows`, which is the table or one
+    /// of its global indexes. A local index and a vector search need them in one.
+    pub fn splits_by_sort_key(&self, rows: TableId) -> bool {
+        match self.global_index_by_id(rows) {
+            Some(index) => index.vector.is_none(),
+            None => false,
+        }
+    }
+
     /// Returns the table's enabled stream, if there is one.
     pub fn stream(&self) -> Option<&StreamDescription> {
         self.streams.last().filter(|stream| stream.is_enabled())

@@ -2,14 +2,16 @@
 
 mod layout;
 mod ordered;
+mod position;
 #[cfg(test)]
 mod tests;
 
 pub use layout::{
     Bounds, RowKey, TOKEN_PREFIX_BYTES, compound_hash_prefix, compound_row_key, decode_compound_row_key,
-    decode_row_key, hash_bounds, hash_prefix, index_row_key, prefix_bounds, prefix_end, row_key, row_key_index,
-    row_key_token, successor, token_bounds,
+    decode_row_key, hash_bounds, hash_prefix, index_row_key, position_bounds, prefix_bounds, prefix_end, row_key,
+    row_key_index, row_key_position, successor, token_bounds,
 };
+pub use position::KeyPosition;
 
 use crate::number::Number;
 use crate::value::Value;
@@ -123,9 +125,14 @@ impl Key {
     pub fn token(&self) -> Token {
         Token::of(&self.hash)
     }
+
+    /// Returns the item's position, which determines its partition.
+    pub fn position(&self) -> KeyPosition {
+        KeyPosition::of(std::slice::from_ref(&self.hash), self.range.as_slice())
+    }
 }
 
-/// The XXH3-64 hash of an item's encoded partition key. It determines the partition that holds the item.
+/// The XXH3-64 hash of an item's encoded partition key. Rows are ordered by it first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Token(pub u64);
 

@@ -18,7 +18,7 @@ pub mod value;
 
 pub use id::{IndexNumber, NodeId, PartitionId, RegionId, ReplicaId, TableId, Uuid};
 pub use json::ValueError;
-pub use key::{Bounds, Key, KeyError, KeyPart, KeyType, Token};
+pub use key::{Bounds, Key, KeyError, KeyPart, KeyPosition, KeyType, Token};
 pub use number::{Number, NumberError};
 pub use row::{RowError, RowHeader};
 pub use timestamp::Timestamp;

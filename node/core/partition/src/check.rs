@@ -55,7 +55,7 @@ fn summary(state: &PartitionState) -> Summary<'_> {
     Summary {
         partition: state.partition(),
         table: state.table(),
-        tokens: state.tokens(),
+        span: state.span(),
         description: state.description.as_deref().filter(|_| !state.is_closed()),
         is_retired: !resize::successors(state).is_empty(),
         is_being_built: crate::archive::is_being_built(state),

@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use stator_commands::streams::LocalShard;
-use stator_item::{Bounds, PartitionId, key::token_bounds};
+use stator_item::{Bounds, PartitionId};
 
 /// The rows of a partition that its counters omit.
 pub struct UncountedRows {
@@ -30,9 +30,9 @@ pub struct UncountedRows {
 
 /// Returns the partition's uncounted rows, or `None` if it has neither a change log nor auxiliary rows.
 pub fn uncounted_rows(state: &PartitionState) -> Option<UncountedRows> {
-    let Progress { table, tokens, first_change, last_change, closed, .. } = state.progress;
+    let Progress { table, span, first_change, last_change, closed, .. } = state.progress;
     let indexes = state.parts.item_indexes().filter(|_| !closed && !state.resize.phase.is_retired());
-    let auxiliary: Vec<Bounds> = indexes.map(|index| token_bounds(table, index, tokens.first, tokens.last)).collect();
+    let auxiliary: Vec<Bounds> = indexes.map(|index| span.bounds(table, index)).collect();
     let (key, (start, end)) = (|record| change_key(state.partition, record).to_vec(), changes_bounds(state.partition));
     let streams = state.parts.streams.ranges(last_change).map(|(first, last)| (key(first), Some(key(last.next()))));
     (last_change.0 > 0 || !auxiliary.is_empty()).then(|| UncountedRows {

@@ -45,8 +45,8 @@ fn read_unindexed(state: &ReadState, rows: &dyn ReadRows) -> Result<Result<Expir
     let Backfill::UpTo(last_key) = &expiries.backfill else {
         return Ok(Ok(ExpiryBackfillPage { attribute, row_keys: Vec::new(), backfill: Backfill::Done }));
     };
-    let tokens = state.progress.tokens;
-    let mut bounds = key::token_bounds(state.progress.table, IndexNumber::ITEMS, tokens.first, tokens.last);
+    let span = state.progress.span;
+    let mut bounds = span.bounds(state.progress.table, IndexNumber::ITEMS);
     if !last_key.is_empty() {
         bounds.0 = key::successor(last_key);
     }

@@ -53,7 +53,7 @@ fn evaluate(
     ctx: &EvalContext<'_>,
     reader: &mut EvalReader<'_>,
 ) -> Result<Outcome, ReadError> {
-    let space = match reader.table_for(entity.token) {
+    let space = match reader.table_for(entity.token.start()) {
         Ok(table) if holds_messages(table) => KeySpace { table: table.id },
         Ok(_) => return Ok(ctx.refused(wrong_table())),
         Err(refusal) => return Ok(ctx.refused(refusal)),
@@ -89,7 +89,7 @@ fn read(
 ) -> Answer {
     match state.table() {
         Ok(table) if !holds_messages(table) => Ok(Err(wrong_table())),
-        Ok(_) if !state.progress.tokens.contains(token) => {
+        Ok(_) if !state.progress.span.has_whole_token(token) => {
             Ok(Err(Refusal::StaleEpoch { current: state.progress.epoch }))
         }
         Ok(table) => read(Reader { space: KeySpace { table: table.id }, rows }).map(Ok),
@@ -175,7 +175,7 @@ impl Read for ReadEntity {
 
 impl Read for ListEntities {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        let (kinds, last) = ([self.from.kind()], state.progress.tokens.last);
+        let (kinds, last) = ([self.from.kind()], state.progress.span.last.token());
         read((state, rows), self.from.token, |reader| {
             let (mut entities, mut bytes) = (Vec::new(), 0);
             let mut next = reader.first_entity(&kinds, self.from, last)?;

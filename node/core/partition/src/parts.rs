@@ -25,7 +25,7 @@ use stator_catalog::{PartitionDescription, TableDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{EntryNumber, Refusal, resize::Drain};
 use stator_format::Record;
-use stator_item::{Bounds, IndexNumber, PartitionId, Token};
+use stator_item::{Bounds, IndexNumber, KeyPosition, PartitionId};
 use stator_rows::{FamilyKind, ReadError, RowWrites};
 
 /// The state of one subsystem of a partition, such as transactions or streams. It changes only when log entries are
@@ -146,8 +146,8 @@ impl<Change> InFlight<Change> for () {}
 /// The parameters of a partition split.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Split {
-    /// The first partition key hash of the right child partition.
-    pub token: Token,
+    /// The first position of the right child partition.
+    pub position: KeyPosition,
     /// The parent partition's key range and log positions at the time of the split.
     pub progress: Progress,
     /// The ids of the left and right child partitions.
@@ -176,7 +176,7 @@ pub struct Merge {
 pub struct ApplyContext<'a> {
     /// The partition to which the change is applied.
     pub partition: PartitionId,
-    /// The partition's range of key hashes and its positions in the Raft log and the change log.
+    /// The partition's span and its positions in the Raft log and the change log.
     pub progress: &'a Progress,
     /// When the leader built the Raft entry that is being applied, in milliseconds since 1970.
     pub now_ms: u64,

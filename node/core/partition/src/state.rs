@@ -23,7 +23,7 @@ use crate::{
 use bytes::Bytes;
 use deletes::LastDeletes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{GlobalIndex, LocalIndex, TableDescription, TokenRange};
+use stator_catalog::{GlobalIndex, KeySpan, LocalIndex, TableDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{Command, CommandId, EntryNumber, Refusal, Reply, items::IndexCount, resize::Phase};
 use stator_format::first_version;
@@ -39,8 +39,8 @@ const FIRST_EPOCH: u64 = 1;
 pub struct Progress {
     /// The id of the table or global index that the partition belongs to.
     pub table: TableId,
-    /// The range of partition key hashes that the partition owns.
-    pub tokens: TokenRange,
+    /// The keys that the partition owns.
+    pub span: KeySpan,
     /// The version of the partition's routing information. Only a Raft entry changes this value. The catalog's epoch
     /// for the partition may therefore be higher after a membership change.
     pub epoch: u64,
@@ -117,10 +117,10 @@ pub struct ReadState {
 impl PartitionState {
     /// Creates the state of a partition that has applied no entries. The epoch is a constant instead of the catalog's
     /// current one, so that all replicas start from the same state regardless of when they are created.
-    pub fn new(partition: PartitionId, table: TableId, tokens: TokenRange) -> PartitionState {
+    pub fn new(partition: PartitionId, table: TableId, span: KeySpan) -> PartitionState {
         let progress = Progress {
             table,
-            tokens,
+            span,
             epoch: FIRST_EPOCH,
             closed: false,
             last_entry: EntryNumber(0),
@@ -176,9 +176,9 @@ impl PartitionState {
         self.description.as_ref()
     }
 
-    /// Returns the range of partition key hashes that the partition owns.
-    pub fn tokens(&self) -> TokenRange {
-        self.progress.tokens
+    /// Returns the keys that the partition owns.
+    pub fn span(&self) -> KeySpan {
+        self.progress.span
     }
 
     /// Returns the partition's epoch as of the last applied entry.
@@ -263,12 +263,12 @@ impl PartitionState {
             return Vec::new();
         }
         if crate::archive::is_being_built(self) {
-            return stator_rows::items::every_items_bounds(self.progress.table, self.progress.tokens);
+            return stator_rows::items::every_items_bounds(self.progress.table, self.progress.span);
         }
         let local = self.local_indexes().iter().map(|index| index.number);
         let of_requests = self.parts.transactions.requests.indexes();
         let of_features = self.parts.item_indexes().chain(of_requests).chain(crate::messages::index(self));
-        items_bounds(self.progress.table, self.progress.tokens, local, of_features)
+        items_bounds(self.progress.table, self.progress.span, local, of_features)
     }
 
     /// Returns a copy of the state that reads need. Take it together with the snapshot of the rows, with no entry
@@ -341,7 +341,7 @@ impl ReadState {
         if self.progress.closed {
             return Err(Refusal::NoSuchTable);
         }
-        if !keys.into_iter().all(|key| self.progress.tokens.contains(key.token())) {
+        if !keys.into_iter().all(|key| self.progress.span.contains(key.position())) {
             return Err(Refusal::StaleEpoch { current: self.progress.epoch });
         }
         self.description.as_deref().ok_or_else(|| Refusal::Unavailable("the table is being created".to_owned()))

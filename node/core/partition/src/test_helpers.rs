@@ -8,9 +8,9 @@ use crate::{
     testing::{Leader, PARTITION, Replica, Store, TABLE, command, table},
 };
 use bytes::Bytes;
-use stator_catalog::{PartitionDescription, ResizePlan, TableDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription, ResizePlan, TableDescription};
 use stator_commands::{Ask, Close, Command, Refusal, items::Put, resize::Resize};
-use stator_item::{IndexNumber, KeyType, PartitionId, Token, Value, key, row};
+use stator_item::{IndexNumber, KeyPosition, KeyType, PartitionId, Token, Value, row};
 use stator_rows::{
     FamilyKind,
     items::{every_items_bounds, item_row_key},
@@ -90,7 +90,7 @@ pub(crate) fn assert_needs_table(command: impl Into<Command>) {
 /// because the partitions of a node share one store.
 pub(crate) fn middle_of_three(table: &TableDescription, setup: impl Fn(&mut Leader)) -> Leader {
     let [left, mut middle, right] = [0, 1, 2].map(|number| {
-        let mut leader = Leader::with(Replica::of(PARTITION, TABLE, TokenRange::slice(number, 3)), table.clone());
+        let mut leader = Leader::with(Replica::of(PARTITION, TABLE, KeySpan::slice(number, 3)), table.clone());
         setup(&mut leader);
         leader
     });
@@ -108,8 +108,8 @@ pub(crate) fn rows(replica: &mut Replica) -> &mut BTreeMap<Vec<u8>, Bytes> {
 
 /// Returns the sorted keys of the partition's own rows in the index with the given number.
 pub(crate) fn own_rows(replica: &Replica, index: IndexNumber) -> Vec<Bytes> {
-    let tokens = replica.state.tokens();
-    let (start, end) = key::token_bounds(replica.state.table(), index, tokens.first, tokens.last);
+    let span = replica.state.span();
+    let (start, end) = span.bounds(replica.state.table(), index);
     let row_keys = replica.store.family(FamilyKind::Items).map(|(row_key, _)| row_key);
     row_keys.filter(|row_key| **row_key >= start && Some(*row_key) < end.as_ref()).cloned().map(Bytes::from).collect()
 }
@@ -154,19 +154,19 @@ pub(crate) fn long_key(number: usize) -> String {
 pub(crate) fn halves(leader: &Leader, token: Token) -> [Parts; 2] {
     let state = &leader.replica.state;
     let (progress, partitions) = (state.progress.clone(), (PartitionId(8), PartitionId(9)));
-    state.parts.split(&Split { token, progress, partitions, now_ms: leader.now_ms + 1 }).into()
+    state.parts.split(&Split { position: token.start(), progress, partitions, now_ms: leader.now_ms + 1 }).into()
 }
 
 /// Returns a plan that splits one source at `cut`, or merges two.
-pub(crate) fn resize_plan(sources: &[&mut Leader], cut: Option<Token>) -> ResizePlan {
+pub(crate) fn resize_plan(sources: &[&mut Leader], cut: Option<KeyPosition>) -> ResizePlan {
     let states: Vec<_> = sources.iter().map(|source| &source.replica.state).collect();
-    let (first, last) = (states[0].tokens().first, states[states.len() - 1].tokens().last);
-    let ranges = cut.map_or(vec![(first, last)], |cut| vec![(first, Token(cut.0 - 1)), (cut, last)]);
+    let (first, last) = (states[0].span().first, states[states.len() - 1].span().last);
+    let ranges = cut.map_or(vec![(first, last)], |cut| vec![(first, cut.previous().unwrap()), (cut, last)]);
     let ids = 10 * states.iter().map(|state| state.partition().0).max().unwrap()..;
     let successors = ids.zip(ranges).map(|(id, (first, last))| PartitionDescription {
         id: PartitionId(id),
         table: states[0].table(),
-        tokens: TokenRange { first, last },
+        span: KeySpan { first, last },
         epoch: 2,
         members: Vec::new(),
     });
@@ -176,6 +176,11 @@ pub(crate) fn resize_plan(sources: &[&mut Leader], cut: Option<Token>) -> Resize
 /// Splits one source at `cut`, or merges two, as a node would. Returns the leaders of the successors, each with a copy
 /// of the item rows in its range.
 pub(crate) fn resize(sources: &mut [&mut Leader], cut: Option<Token>) -> Vec<Leader> {
+    resize_at(sources, cut.map(Token::start))
+}
+
+/// Like [`resize`], with a cut that may be inside a token.
+pub(crate) fn resize_at(sources: &mut [&mut Leader], cut: Option<KeyPosition>) -> Vec<Leader> {
     let (plan, mut finals) = (resize_plan(sources, cut), Vec::new());
     for source in sources.iter_mut() {
         send_write(source, Resize::Prepare(plan.clone()));
@@ -187,7 +192,7 @@ pub(crate) fn resize(sources: &mut [&mut Leader], cut: Option<Token>) -> Vec<Lea
     }
     let leader_of = |(mut state, mut writes): (PartitionState, stator_rows::RowWrites)| {
         let mut store = Store::default();
-        let bounds = every_items_bounds(state.table(), state.tokens());
+        let bounds = every_items_bounds(state.table(), state.span());
         for (key, value) in sources.iter().flat_map(|source| source.replica.store.family(FamilyKind::Items)) {
             if bounds.iter().any(|(start, end)| key >= start && end.as_ref().is_none_or(|end| key < end)) {
                 writes.put(FamilyKind::Items, key.clone(), value.clone());

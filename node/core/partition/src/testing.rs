@@ -12,8 +12,8 @@ use crate::{
 };
 use bytes::Bytes;
 use stator_catalog::{
-    Billing, IndexProjection, KeyAttribute, KeySchema, LocalIndex, StreamDescription, StreamLabel, StreamStatus,
-    StreamView, TableClass, TableDescription, TableStatus, Throughput, TokenRange,
+    Billing, IndexProjection, KeyAttribute, KeySchema, KeySpan, LocalIndex, StreamDescription, StreamLabel,
+    StreamStatus, StreamView, TableClass, TableDescription, TableStatus, Throughput,
 };
 use stator_commands::{
     Command, CommandId, Refusal, Reply,
@@ -143,11 +143,11 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub fn new() -> Replica {
-        Replica::of(PARTITION, TABLE, TokenRange::ALL)
+        Replica::of(PARTITION, TABLE, KeySpan::ALL)
     }
 
-    pub fn of(partition: PartitionId, rows: TableId, tokens: TokenRange) -> Replica {
-        let state = PartitionState::new(partition, rows, tokens);
+    pub fn of(partition: PartitionId, rows: TableId, span: KeySpan) -> Replica {
+        let state = PartitionState::new(partition, rows, span);
         let mut store = Store::default();
         store.write(&state.first_rows());
         Replica { store, state }
@@ -265,6 +265,7 @@ pub(crate) fn page(index: u16, range: PageRange) -> Page {
         index: IndexNumber(index),
         range,
         after: None,
+        from: None,
         backward: false,
         items_max: None,
         bytes_max: u64::MAX,

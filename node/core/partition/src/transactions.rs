@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
 use stator_commands::transactions::{Decision, ItemLocation, RequestToken, TransactionId};
 use stator_format::first_version;
-use stator_item::{Key, Timestamp, Token};
+use stator_item::{Key, KeyPosition, Timestamp};
 
 /// The change that a transaction applies to an item if it commits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -64,7 +64,7 @@ impl Intent {
     pub(crate) fn bytes(&self) -> usize {
         let item = if let IntendedChange::Put(item) = &self.change { item.len() } else { 0 };
         let request = self.request.as_ref().map_or(0, |request| request.token.len());
-        INTENT_HEADER_BYTES + item + request
+        INTENT_HEADER_BYTES + self.home.position.key().len() + item + request
     }
 }
 
@@ -137,8 +137,8 @@ pub enum TransactionChange {
         token: String,
         /// The record to keep for the token.
         request: RememberedRequest,
-        /// The partition key hash of the transaction's first item.
-        home: Token,
+        /// The position of the transaction's first item.
+        home: KeyPosition,
     },
     /// Drops the request tokens of old transactions.
     ForgetRequests {
@@ -156,7 +156,7 @@ impl TransactionChange {
             TransactionChange::Decide { decision: Decision::Committed(committed), .. } => {
                 committed.participants.len() * size_of::<ItemLocation>()
             }
-            TransactionChange::Remember { token, .. } => token.len() + 64,
+            TransactionChange::Remember { token, home, .. } => token.len() + home.key().len() + 64,
             TransactionChange::Decide { .. }
             | TransactionChange::Forget { .. }
             | TransactionChange::ForgetRequests { .. } => 64,

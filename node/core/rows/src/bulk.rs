@@ -9,7 +9,7 @@ use crate::{
     local_index,
 };
 use bytes::Bytes;
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
 use stator_item::{IndexNumber, RowHeader, Timestamp, row::encode_row_of};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,7 +26,7 @@ pub type BulkRow = (Vec<u8>, Vec<u8>);
 /// so they are buffered until the caller takes them.
 pub struct BulkRows {
     table: Arc<TableDescription>,
-    tokens: TokenRange,
+    span: KeySpan,
     last_key: Vec<u8>,
     counts: BTreeMap<IndexNumber, (u64, u64)>,
     /// The row key and the size in bytes of the last item's collection.
@@ -36,10 +36,10 @@ pub struct BulkRows {
 }
 
 impl BulkRows {
-    /// Starts the rows of the partition of `table` that owns `tokens`.
-    pub fn new(table: Arc<TableDescription>, tokens: TokenRange) -> BulkRows {
+    /// Starts the rows of the partition of `table` that owns `span`.
+    pub fn new(table: Arc<TableDescription>, span: KeySpan) -> BulkRows {
         let (last_key, counts, buffered) = Default::default();
-        BulkRows { table, tokens, last_key, counts, collection: None, buffered, buffered_bytes: 0 }
+        BulkRows { table, span, last_key, counts, collection: None, buffered, buffered_bytes: 0 }
     }
 
     /// Adds an item in the encoding of `stator_item::row`, and returns its own row.
@@ -51,7 +51,7 @@ impl BulkRows {
         let key = key_of_item(&self.table, &item)?;
         let key = key.ok_or_else(|| ReadError::damaged("item", "it lacks the table's primary key"))?;
         let row_key = item_row_key(&self.table, &key);
-        if row_key <= self.last_key || !self.tokens.contains(key.token()) {
+        if row_key <= self.last_key || !self.span.contains(key.position()) {
             return Err(ReadError::damaged("item", "it is out of order"));
         }
         self.last_key.clone_from(&row_key);

@@ -2,7 +2,7 @@
 
 use crate::access::ReadError;
 use bytes::Bytes;
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
 use stator_changelog::ChangeRecord;
 use stator_item::{Bounds, IndexNumber, Item, Key, KeyPart, KeyType, RowHeader, TableId, key, row, size};
 use std::{borrow::Cow, cell::OnceCell};
@@ -147,19 +147,19 @@ impl Image {
 /// collection sizes, and auxiliary rows such as the expiry index and tombstones.
 pub fn items_bounds(
     table: TableId,
-    tokens: TokenRange,
+    span: KeySpan,
     local_indexes: impl Iterator<Item = IndexNumber>,
     of_features: impl Iterator<Item = IndexNumber>,
 ) -> Vec<Bounds> {
     let mut local_indexes = local_indexes.peekable();
     let sizes = local_indexes.peek().map(|_| COLLECTION_SIZES);
     let indexes = [IndexNumber::ITEMS].into_iter().chain(local_indexes).chain(of_features).chain(sizes);
-    indexes.map(|index| key::token_bounds(table, index, tokens.first, tokens.last)).collect()
+    indexes.map(|index| span.bounds(table, index)).collect()
 }
 
 /// Returns every key range in the `Items` column family that could hold rows of a partition, without needing the table
 /// description.
-pub fn every_items_bounds(table: TableId, tokens: TokenRange) -> Vec<Bounds> {
+pub fn every_items_bounds(table: TableId, span: KeySpan) -> Vec<Bounds> {
     let of_features = [EXPIRIES, TOMBSTONES].into_iter().chain(REQUEST_TOKENS);
-    items_bounds(table, tokens, (1..=LOCAL_INDEXES_MAX).map(IndexNumber), of_features)
+    items_bounds(table, span, (1..=LOCAL_INDEXES_MAX).map(IndexNumber), of_features)
 }

@@ -5,8 +5,8 @@ use crate::{
     access::{ReadError, RowWrite},
     items::TOMBSTONES,
 };
-use stator_catalog::TokenRange;
-use stator_item::{Bounds, TableId, Timestamp, key};
+use stator_catalog::KeySpan;
+use stator_item::{Bounds, TableId, Timestamp};
 
 /// Format version, stored as the first byte of a tombstone's value.
 const VERSION: u8 = 1;
@@ -14,8 +14,8 @@ const VERSION: u8 = 1;
 const INDEX_AT: std::ops::Range<usize> = 8..10;
 
 /// Returns the key range of all tombstones of a partition.
-pub fn bounds(table: TableId, tokens: TokenRange) -> Bounds {
-    key::token_bounds(table, TOMBSTONES, tokens.first, tokens.last)
+pub fn bounds(table: TableId, span: KeySpan) -> Bounds {
+    span.bounds(table, TOMBSTONES)
 }
 
 /// Converts an item's row key to the row key of its tombstone.

@@ -8,7 +8,7 @@ mod search;
 pub use page::read_page;
 pub use search::search_page;
 
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_item::TableId;
 
 /// The rows that a partition owns.
@@ -16,16 +16,16 @@ use stator_item::TableId;
 pub struct OwnedRange {
     /// The table or global index that the partition belongs to.
     pub table: TableId,
-    /// The partition's range of partition key hashes.
-    pub tokens: TokenRange,
-    /// The partition's epoch, which it reports when it refuses a read outside `tokens`.
+    /// The partition's keys.
+    pub span: KeySpan,
+    /// The partition's epoch, which it reports when it refuses a read outside `span`.
     pub epoch: u64,
 }
 
 impl OwnedRange {
-    /// Returns whether the partition owns all of `tokens`. It must refuse any other range, because the sender would
+    /// Returns whether the partition owns all of `span`. It must refuse any other range, because the sender would
     /// take a reply for a part of the range as the reply for all of it.
-    fn contains(&self, tokens: TokenRange) -> bool {
-        self.tokens.contains(tokens.first) && self.tokens.contains(tokens.last)
+    fn contains(&self, span: KeySpan) -> bool {
+        self.span.contains(span.first) && self.span.contains(span.last)
     }
 }

@@ -32,8 +32,8 @@ pub fn read_page(
         Ok(source) => source,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    let bounds = match bounds::of(page, table, owned) {
-        Ok(bounds) => bounds,
+    let (bounds, rest) = match bounds::of(page, table, owned) {
+        Ok(found) => found,
         Err(refusal) => return Ok(Err(refusal)),
     };
     debug_assert!(
@@ -47,6 +47,7 @@ pub fn read_page(
         visit_until(rows, FamilyKind::Items, &bounds, direction, |row_key, stored| reader.visit_row(row_key, stored))?;
     }
     reader.json.end(&mut reader.reply.items);
+    reader.reply.rest = rest.filter(|_| reader.reply.stopped.is_none()).map(Box::new);
     Ok(Ok(reader.reply))
 }
 

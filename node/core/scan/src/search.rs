@@ -52,13 +52,13 @@ pub fn search_page(
 }
 
 fn bounds(search: &Search, owned: OwnedRange) -> Result<Bounds, Refusal> {
-    let (rows, tokens) = (owned.table, &owned.tokens);
+    let (rows, span) = (owned.table, &owned.span);
     let stale = Refusal::StaleEpoch { current: owned.epoch };
     let (mut start, end) = match &search.range {
-        SearchRange::Hash(hash) if !tokens.contains(Token::of_all(slice::from_ref(hash))) => return Err(stale),
+        SearchRange::Hash(hash) if !span.has_whole_token(Token::of_all(slice::from_ref(hash))) => return Err(stale),
         SearchRange::Hash(hash) => key::prefix_bounds(key::compound_hash_prefix(rows, slice::from_ref(hash))),
-        SearchRange::Tokens(requested) if !owned.contains(*requested) => return Err(stale),
-        SearchRange::Tokens(requested) => key::token_bounds(rows, IndexNumber::ITEMS, requested.first, requested.last),
+        SearchRange::Span(requested) if !owned.contains(*requested) => return Err(stale),
+        SearchRange::Span(requested) => requested.bounds(rows, IndexNumber::ITEMS),
     };
     if let Some(after) = &search.after {
         start = start.max(key::successor(after));

@@ -84,10 +84,10 @@ impl Node {
         Some(self.catalog())
     }
 
-    /// Returns whether this node leads the partition that holds the partition key hash `token`.
+    /// Returns whether this node leads the partition that holds the start of `token`.
     pub fn leads(&self, table: TableId, token: Token) -> bool {
         let catalog = self.catalog();
-        let partition = catalog.routing().partition(table, token);
+        let partition = catalog.routing().partition(table, token.start());
         let replica = partition.and_then(|partition| self.host.replica(partition.id));
         replica.is_some_and(|replica| replica.leadership().leads)
     }

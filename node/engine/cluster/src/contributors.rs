@@ -5,7 +5,7 @@ use stator_capacity::insights::{self, AccessOutcome, AccessedKey, Contributor, I
 use stator_catalog::{Catalog, TableDescription};
 use stator_commands::{Command, Refusal, Reply};
 use stator_environment::Clock;
-use stator_item::{TableId, key::row_key_token};
+use stator_item::{TableId, key::row_key_position};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Maximum number of keys in each list of a Contributor Insights report.
@@ -62,7 +62,7 @@ impl Contributors {
             accessed.iter().for_each(|key| insights.count(key, access_outcome, elapsed));
         }
         for row_key in insights::entries(outcome) {
-            if let Ok((index, _)) = row_key_token(row_key)
+            if let Ok((index, _)) = row_key_position(row_key)
                 && let Some(TableCounters { table, insights }) = counted.get(&index)
                 && let Some(key) = AccessedKey::of_entry(table, index, row_key)
             {

@@ -9,7 +9,7 @@ use stator_commands::{
     Command, Refusal, Reply,
     transactions::{Decision, GetDecision, IntentRead},
 };
-use stator_item::{TableId, Token};
+use stator_item::{KeyPosition, TableId};
 use stator_mutants::Mutant;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Router {
     /// applied its writes and dropped its commit record before the lookup.
     pub(crate) async fn resolve(
         &self,
-        (table, token, get): (TableId, Token, Arc<Command>),
+        (table, position, get): (TableId, KeyPosition, Arc<Command>),
         intent: Box<IntentRead>,
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
@@ -30,7 +30,7 @@ impl Router {
                 return Ok(Reply::Get(intent.old));
             }
             match self
-                .ask(home.table, home.token, Command::GetDecision(GetDecision { transaction }).into(), deadline)
+                .ask(home.table, home.position, Command::GetDecision(GetDecision { transaction }).into(), deadline)
                 .await
             {
                 Ok(Reply::Decided(Decision::Committed(_))) => return Ok(Reply::Get(intent.new)),
@@ -47,7 +47,7 @@ impl Router {
             if stator_mutants::is(Mutant::ReadOldWithoutRecheck) {
                 return Ok(Reply::Get(intent.old));
             }
-            match self.ask(table, token, get.clone(), deadline).await? {
+            match self.ask(table, position, get.clone(), deadline).await? {
                 Reply::Intended(again) if again.transaction == transaction => return Ok(Reply::Get(again.old)),
                 Reply::Intended(again) => intent = again,
                 reply => return Ok(reply),
@@ -58,11 +58,11 @@ impl Router {
     async fn ask(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Arc<Command>,
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
         let attempts = self.attempts(&command, Consistency::Strong, None, deadline);
-        self.execute(Target::Token(table, token), command, attempts).await
+        self.execute(Target::Owner(table, position), command, attempts).await
     }
 }

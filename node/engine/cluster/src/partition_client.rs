@@ -6,7 +6,7 @@ use futures::future::join_all;
 use stator_catalog::{Catalog, PartitionDescription, TableDescription};
 use stator_commands::{Ask, Command, Refusal, Reply};
 use stator_environment::BoxFuture;
-use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
+use stator_item::{KeyPosition, NodeId, PartitionId, TableId, Timestamp};
 use std::{sync::Arc, time::Duration};
 
 pub use stator_replica::Consistency;
@@ -28,8 +28,8 @@ pub struct SubmitOptions {
     pub start_ts: Option<Timestamp>,
     pub deadline: Deadline,
     /// If set and the partition is retired, the same command with the same id goes to the successor that owns this
-    /// token. The successor returns `StaleEpoch` if it neither remembers the id nor owns all the command's keys.
-    pub follow: Option<Token>,
+    /// position. The successor returns `StaleEpoch` if it neither remembers the id nor owns all the command's keys.
+    pub follow: Option<KeyPosition>,
 }
 
 impl SubmitOptions {
@@ -67,14 +67,14 @@ pub trait PartitionClient: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>>;
 
-    /// Sends a command to the partition that holds the partition key hash `token` and waits for the reply. Routing
+    /// Sends a command to the partition that holds `position` and waits for the reply. Routing
     /// errors are retried with the same command id until the deadline, so a write is never applied twice. After
     /// `DeadlinePassed`, the write may or may not have been applied. After `NotLeader`, it was not applied, because no
     /// replica accepted it before the deadline.
     fn submit(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         consistency: Consistency,
         deadline: Deadline,
@@ -87,7 +87,7 @@ pub trait PartitionClient: Send + Sync + 'static {
     fn submit_with_start_ts(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         start_ts: Timestamp,
         deadline: Deadline,
@@ -104,9 +104,9 @@ pub trait PartitionClient: Send + Sync + 'static {
         options: SubmitOptions,
     ) -> BoxFuture<'_, Result<Reply, Refusal>>;
 
-    /// Returns the partition that holds the partition key hash `token`. It takes into account the splits and merges
+    /// Returns the partition that holds `position`. It takes into account the splits and merges
     /// that refusals have revealed, even if this node's catalog copy does not have them yet.
-    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>>;
+    fn partition_of(&self, table: TableId, position: KeyPosition) -> Option<Arc<PartitionDescription>>;
 
     /// Returns the table or global index of a partition. Like `partition_of`, it also knows the successors that only
     /// refusals have revealed. Clients that do not route commands themselves return `None`.
@@ -114,10 +114,10 @@ pub trait PartitionClient: Send + Sync + 'static {
         None
     }
 
-    /// Returns the node that is expected to enforce the read capacity limit for the partition that holds the key hash
-    /// `token`. Returns `None` if capacity is not enforced, or if some nodes do not support the commands of
+    /// Returns the node that is expected to enforce the read capacity limit for the partition that holds
+    /// `position`. Returns `None` if capacity is not enforced, or if some nodes do not support the commands of
     /// [`stator_commands::admission`] yet.
-    fn admitting_node(&self, _table: TableId, _token: Token) -> Option<NodeId> {
+    fn admitting_node(&self, _table: TableId, _position: KeyPosition) -> Option<NodeId> {
         None
     }
 
@@ -132,7 +132,7 @@ pub trait PartitionClient: Send + Sync + 'static {
     /// After `None`, submit the command as usual.
     fn cached_reply(
         &self,
-        _read: (TableId, Token, &Command),
+        _read: (TableId, KeyPosition, &Command),
         _consistency: Consistency,
         _key: ReplyKey<'_>,
         _encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
@@ -145,12 +145,12 @@ impl dyn PartitionClient + '_ {
     /// [Submits](PartitionClient::submit) a command and extracts its typed answer from the reply.
     pub async fn ask<A: Ask>(
         &self,
-        (table, token): (TableId, Token),
+        (table, position): (TableId, KeyPosition),
         command: A,
         consistency: Consistency,
         deadline: Deadline,
     ) -> Result<A::Answer, Refusal> {
-        A::parse_outcome(self.submit(table, token, command.into(), consistency, deadline).await)
+        A::parse_outcome(self.submit(table, position, command.into(), consistency, deadline).await)
     }
 
     /// Sends a command to the leader of the partition with this id, and extracts its typed answer from the reply.
@@ -164,7 +164,7 @@ impl dyn PartitionClient + '_ {
     }
 
     /// Sends the same command to the leader of each partition of a table or index. Returns the outcomes in the order of
-    /// the partitions' key hash ranges. After `Retired`, repeat the round with a newer catalog.
+    /// the partitions' keys. After `Retired`, repeat the round with a newer catalog.
     pub async fn ask_all<A: Ask + Clone>(
         &self,
         (catalog, table): (&Catalog, TableId),

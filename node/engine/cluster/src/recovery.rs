@@ -409,8 +409,8 @@ fn survivor_from_sources(
 /// has retired owns none, and the catalog may already have deleted one source of a merge.
 fn has_rows(replicas: &StoredReplicas, successor: &PartitionDescription, sources: &[&PartitionDescription]) -> bool {
     sources.iter().all(|source| replicas.claims.contains_key(&source.id) || !replicas.retired.contains(&source.id))
-        && sources.iter().any(|source| source.tokens.first <= successor.tokens.first)
-        && sources.iter().any(|source| source.tokens.last >= successor.tokens.last)
+        && sources.iter().any(|source| source.span.first <= successor.span.first)
+        && sources.iter().any(|source| source.span.last >= successor.span.last)
 }
 
 /// Restarts a replica as the only member of its Raft group. Retries until the replica is open or the step times out.

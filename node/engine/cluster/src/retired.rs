@@ -120,7 +120,7 @@ mod tests {
     use stator_catalog::{StreamLabel, TableDescription};
     use stator_commands::{Reply, streams::DescribeShards};
     use stator_environment::BoxFuture;
-    use stator_item::{Timestamp, Token};
+    use stator_item::{KeyPosition, Timestamp};
     use std::{
         sync::{
             Arc,
@@ -149,7 +149,7 @@ mod tests {
             unreachable!()
         }
 
-        fn submit(&self, _: TableId, _: Token, _: Command, _: Consistency, _: Deadline) -> Outcome<'_> {
+        fn submit(&self, _: TableId, _: KeyPosition, _: Command, _: Consistency, _: Deadline) -> Outcome<'_> {
             unreachable!()
         }
 
@@ -157,11 +157,18 @@ mod tests {
             unreachable!()
         }
 
-        fn submit_with_start_ts(&self, _: TableId, _: Token, _: Command, _: Timestamp, _: Deadline) -> Outcome<'_> {
+        fn submit_with_start_ts(
+            &self,
+            _: TableId,
+            _: KeyPosition,
+            _: Command,
+            _: Timestamp,
+            _: Deadline,
+        ) -> Outcome<'_> {
             unreachable!()
         }
 
-        fn partition_of(&self, _: TableId, _: Token) -> Option<Arc<PartitionDescription>> {
+        fn partition_of(&self, _: TableId, _: KeyPosition) -> Option<Arc<PartitionDescription>> {
             unreachable!()
         }
     }

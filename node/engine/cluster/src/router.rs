@@ -1,4 +1,4 @@
-//! The cluster's `PartitionClient`. It maps a partition key hash (token) to its partition and the partition to its
+//! The cluster's `PartitionClient`. It maps a key's position to its partition and the partition to its
 //! leader, then forwards and retries the command.
 //!
 //! All attempts of a command have the same id, so the command is applied at most once.
@@ -26,7 +26,7 @@ use stator_catalog::{
 use stator_commands::{Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, transactions::Verdict};
 use stator_consensus::Leadership;
 use stator_environment::{Backoff, BoxFuture};
-use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
+use stator_item::{KeyPosition, NodeId, PartitionId, TableId, Timestamp};
 use stator_mutants::Mutant;
 use stator_partition::Attempt;
 use stator_replica::Request;
@@ -163,7 +163,7 @@ impl Router {
                     attempts.tries = 0;
                     continue;
                 }
-                Refusal::StaleEpoch { .. } if matches!(target, Target::Token(..)) => {
+                Refusal::StaleEpoch { .. } if matches!(target, Target::Owner(..)) => {
                     self.client.refresh(attempts.deadline).await.map_err(|_| Refusal::DeadlinePassed)?;
                 }
                 Refusal::Unavailable(_) | Refusal::DeadlinePassed => {
@@ -399,7 +399,7 @@ impl PartitionClient for Router {
     fn submit(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         consistency: Consistency,
         deadline: Deadline,
@@ -411,10 +411,10 @@ impl PartitionClient for Router {
                 Command::Get(_) if consistency == Consistency::Strong => Some(command.clone()),
                 _ => None,
             };
-            match (self.execute(Target::Token(table, token), command, attempts).await, strong_get) {
+            match (self.execute(Target::Owner(table, position), command, attempts).await, strong_get) {
                 // Box this rare path, so that it does not enlarge the future of every request.
                 (Ok(Reply::Intended(intent)), Some(get)) => {
-                    Box::pin(self.resolve((table, token, get), intent, deadline)).await
+                    Box::pin(self.resolve((table, position, get), intent, deadline)).await
                 }
                 (outcome, _) => outcome,
             }
@@ -429,13 +429,13 @@ impl PartitionClient for Router {
     fn submit_with_start_ts(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         start_ts: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         let attempts = self.attempts(&command, Consistency::Strong, Some(start_ts), deadline);
-        Box::pin(self.execute(Target::Token(table, token), Arc::new(command), attempts))
+        Box::pin(self.execute(Target::Owner(table, position), Arc::new(command), attempts))
     }
 
     fn submit_to(
@@ -450,20 +450,20 @@ impl PartitionClient for Router {
         Box::pin(self.execute(Target::Partition { id, table: None, follow }, Arc::new(command), attempts))
     }
 
-    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
-        self.owner_of(table, token)
+    fn partition_of(&self, table: TableId, position: KeyPosition) -> Option<Arc<PartitionDescription>> {
+        self.owner_of(table, position)
     }
 
     fn table_of(&self, id: PartitionId) -> Option<TableId> {
         self.lookup(&mut Target::Partition { id, table: None, follow: None }).map(|partition| partition.table)
     }
 
-    fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
+    fn admitting_node(&self, table: TableId, position: KeyPosition) -> Option<NodeId> {
         if !self.host.deps.meters.enforces() {
             return None;
         }
         let catalog = self.client.copy.catalog();
-        let partition = catalog.routing().partition(table, token)?;
+        let partition = catalog.routing().partition(table, position)?;
         Some(self.probable_leader(partition))
     }
 }

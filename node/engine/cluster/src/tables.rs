@@ -8,7 +8,7 @@ use crate::{
 };
 use stator_catalog::{Catalog, Change, Outcome, SystemTable, TableStatus};
 use stator_environment::BoxFuture;
-use stator_item::{TableId, Token};
+use stator_item::{KeyPosition, TableId, Token};
 use std::sync::Arc;
 
 /// Reads this node's copy of the catalog, and sends changes to the catalog leader.
@@ -33,13 +33,13 @@ pub trait Tables: Send + Sync + 'static {
     /// Fetches the latest catalog from the catalog leader. Returns `None`, never a stale copy, if no leader responds.
     fn fresh(&self, deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>>;
 
-    /// Returns whether this node leads the partition that holds the partition key hash `token`. Used to choose a single
+    /// Returns whether this node leads the partition that holds the start of `token`. Used to choose a single
     /// node for background work.
     fn leads(&self, table: TableId, token: Token) -> bool;
 
-    /// Returns the nodes that serve the partition that holds `token`, if this node would forward a command with this
+    /// Returns the nodes that serve the partition that holds `position`, if this node would forward a command with this
     /// consistency. A write counts as strongly consistent. Returns `None` if this node serves the command itself.
-    fn direct_route(&self, _table: TableId, _token: Token, _consistency: Consistency) -> Option<DirectRoute> {
+    fn direct_route(&self, _table: TableId, _position: KeyPosition, _consistency: Consistency) -> Option<DirectRoute> {
         None
     }
 }
@@ -102,7 +102,7 @@ impl Tables for Node {
         Node::leads(self, table, token)
     }
 
-    fn direct_route(&self, table: TableId, token: Token, consistency: Consistency) -> Option<DirectRoute> {
-        self.router.direct_route(table, token, consistency)
+    fn direct_route(&self, table: TableId, position: KeyPosition, consistency: Consistency) -> Option<DirectRoute> {
+        self.router.direct_route(table, position, consistency)
     }
 }

@@ -116,7 +116,7 @@ pub(crate) fn get(pk: &str) -> Command {
 /// Sends a command to the partition of the key "a".
 pub(crate) async fn submit(node: &Node, table: TableId, command: Command) -> Result<Reply, Refusal> {
     node.partition_client()
-        .submit(table, key("a").token(), command, Consistency::Strong, node.deadline(10 * SECOND))
+        .submit(table, key("a").position(), command, Consistency::Strong, node.deadline(10 * SECOND))
         .await
 }
 

@@ -16,7 +16,7 @@ use stator_cluster::{
     resize::{self, Ended},
 };
 use stator_environment::{InFlight, Register};
-use stator_item::{PartitionId, Token};
+use stator_item::PartitionId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Minimum time between two checks of whether a retired partition can be deleted.
@@ -136,11 +136,10 @@ impl Resizer {
         let widest = resizes.minimums().find_map(|(id, needed)| {
             let partitions = || catalog.routing().partitions(id);
             let is_short = partitions().nth(needed.saturating_sub(1) as usize).is_none();
-            let width = |partition: &&Arc<PartitionDescription>| partition.tokens.last.0 - partition.tokens.first.0;
+            let width = |partition: &&Arc<PartitionDescription>| partition.span.token_count();
             is_short.then(|| partitions().filter(can_split).max_by_key(width))?
         });
-        let Some(widest) = widest else { return };
-        let cut = Token(widest.tokens.first.0.midpoint(widest.tokens.last.0) + 1);
+        let Some((widest, cut)) = widest.and_then(|widest| Some((widest, widest.span.middle()?))) else { return };
         let (node, partition) = (self.node.clone(), widest.id);
         let split = Change::Resize(ResizeChange::PlanSplit { partition, epoch: widest.epoch, cut });
         self.checks.spawn(&*self.node.environment().tasks, "split for capacity", partition, async move {

@@ -192,7 +192,7 @@ impl Messages {
             Some(table) => table,
             None => system_table(&*self.tables, SystemTable::MESSAGES, by).await.map_err(table_error)?,
         };
-        Ok(self.partition_client.ask((table, entity.token), command, Consistency::Strong, by).await?)
+        Ok(self.partition_client.ask((table, entity.token.start()), command, Consistency::Strong, by).await?)
     }
 
     /// Like `ask`, but returns an empty answer if the system table does not exist.

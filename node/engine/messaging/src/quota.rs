@@ -74,7 +74,7 @@ async fn size(node: &Node, partition: &PartitionDescription, reads_remote: bool)
         let bytes = replica.applied(|state| stored_bytes(state).filter(|_| !resize::phase(state).is_retired()));
         return Some((partition.id, bytes??));
     }
-    let (client, target) = (reads_remote.then(|| node.partition_client())?, (partition.table, partition.tokens.first));
+    let (client, target) = (reads_remote.then(|| node.partition_client())?, (partition.table, partition.span.first));
     let counts = client.ask(target, Count, Consistency::Eventual, node.deadline(INTERVAL)).await.ok()?;
     Some((partition.id, counts.iter().map(|count| count.bytes).sum()))
 }

@@ -41,15 +41,17 @@ pub(crate) async fn run(dispatcher: &Dispatcher, replica: &Replica) {
 
 /// Visits all kinds in one pass, because each pass seeks in every token, and schedules alone use 1,024 tokens.
 async fn sweep(dispatcher: &Dispatcher, replica: &Replica) -> Result<Vec<EntityStatus>, Refusal> {
-    let (messages, tokens, mut statuses) = (&dispatcher.messages, replica.description().tokens, Vec::new());
+    let (messages, span, mut statuses) = (&dispatcher.messages, replica.description().span, Vec::new());
     let all_kinds = dispatcher.handlers.values().map(|handler| handler.service.kind());
     let kinds: Vec<u8> = all_kinds.filter(|kind| kind.is_in_catalog).map(|kind| kind.number).collect();
-    let mut next = Some(EntityId { token: tokens.first, id: 0 });
+    let mut next = Some(EntityId { token: span.first.token(), id: 0 });
     while let Some(from) = next {
         let (rows, kinds, now_ms) = (replica.messages(), kinds.clone(), messages.environment.clock.wall_ms());
         let page;
-        (page, next) =
-            replica.messages().read(move |reader| visit(reader, &rows, &kinds, (from, tokens.last), now_ms)).await?;
+        (page, next) = replica
+            .messages()
+            .read(move |reader| visit(reader, &rows, &kinds, (from, span.last.token()), now_ms))
+            .await?;
         for mut visited in page {
             let Some(handler) = dispatcher.handlers.get(&visited.entity.kind()) else { continue };
             let (kind, handler) = (handler.service.kind(), &*handler.service);

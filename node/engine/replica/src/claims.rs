@@ -1,6 +1,6 @@
 //! Tracks which replica on this node owns which item rows.
 //!
-//! Item rows are keyed by table and token, so a retired partition and its successors have overlapping ranges. Only the
+//! Item rows are keyed by table and key, so a retired partition and its successors have overlapping ranges. Only the
 //! replica with a *claim* on a range writes or deletes the rows in it, and the claims on a node never overlap.
 //!
 //! A claim is durable without a row of its own. It follows from the replica's state, from its final state while that
@@ -14,30 +14,30 @@ use crate::{
 };
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
-use stator_catalog::{PartitionDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription};
 use stator_environment::{DiskError, Family, KeyRange, Rows};
-use stator_item::{PartitionId, ReplicaId, TableId, Token};
+use stator_item::{KeyPosition, PartitionId, ReplicaId, TableId};
 use stator_mutants::Mutant;
 use stator_partition::{keys, resize};
 use stator_rows::items::every_items_bounds;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// The item rows of a table or global index within a range of tokens.
+/// The item rows of a table or global index within a span.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ItemRange {
     pub table: TableId,
-    pub tokens: TokenRange,
+    pub span: KeySpan,
 }
 
 impl ItemRange {
     pub fn of(partition: &PartitionDescription) -> ItemRange {
-        ItemRange { table: partition.table, tokens: partition.tokens }
+        ItemRange { table: partition.table, span: partition.span }
     }
 
     /// Returns all key ranges in which such rows can be, even if the table's description is unknown.
     pub(crate) fn key_ranges(self) -> impl Iterator<Item = (Family, KeyRange)> {
-        every_items_bounds(self.table, self.tokens).into_iter().map(|bounds| (Family::Items, rows::range(&bounds)))
+        every_items_bounds(self.table, self.span).into_iter().map(|bounds| (Family::Items, rows::range(&bounds)))
     }
 }
 
@@ -88,7 +88,7 @@ impl StoredReplica {
         let id = row(keys::owner_key(partition))?.and_then(|mut owner| owner.try_get_u64().ok()).map(ReplicaId);
         if let Some(stored) = row(keys::final_state_key(partition))? {
             let state = resize::FinalState::decode(partition, &stored).map_err(damaged)?.state;
-            let claim = Claim::Final(ItemRange { table: state.table(), tokens: state.tokens() });
+            let claim = Claim::Final(ItemRange { table: state.table(), span: state.span() });
             return Ok(Some(StoredReplica { id, claim }));
         }
         if let Some(claim) = marker.and_then(decode_marker) {
@@ -96,7 +96,7 @@ impl StoredReplica {
         }
         let claim = match resize::stored_progress(partition, &ViewedRows(rows.view()?)).map_err(damaged)? {
             Some((_, true)) => Claim::None,
-            Some((progress, false)) => Claim::Active(ItemRange { table: progress.table, tokens: progress.tokens }),
+            Some((progress, false)) => Claim::Active(ItemRange { table: progress.table, span: progress.span }),
             None => fallback,
         };
         Ok(Some(StoredReplica { id, claim }))
@@ -104,13 +104,17 @@ impl StoredReplica {
 }
 
 /// The first byte of a snapshot installation's marker.
-const MARKER_VERSION: u8 = 2;
+const MARKER_VERSION: u8 = 3;
 
-/// Encodes the marker of a snapshot installation: the version, then the table and both tokens of an active claim.
+/// Encodes the marker of a snapshot installation: the version, then the table and the span of an active claim.
 pub(crate) fn encode_marker(claim: Option<ItemRange>) -> Bytes {
     let mut marker = vec![MARKER_VERSION];
-    for number in claim.into_iter().flat_map(|ItemRange { table, tokens }| [table.0, tokens.first.0, tokens.last.0]) {
-        marker.put_u64(number);
+    if let Some(ItemRange { table, span }) = claim {
+        marker.put_u64(table.0);
+        for position in [span.first, span.last] {
+            marker.put_u64(position.token().0);
+            marker.put_slice(position.padded_key());
+        }
     }
     marker.into()
 }
@@ -122,9 +126,10 @@ fn decode_marker(mut marker: Bytes) -> Option<Claim> {
     if marker.is_empty() {
         return Some(Claim::None);
     }
-    let mut number = || marker.try_get_u64().ok();
-    let (table, first, last) = (TableId(number()?), Token(number()?), Token(number()?));
-    Some(Claim::Active(ItemRange { table, tokens: TokenRange { first, last } }))
+    let table = TableId(marker.try_get_u64().ok()?);
+    let mut positions = marker.chunks_exact(size_of::<u64>() + KeyPosition::KEY_BYTES).map(KeyPosition::from_bytes);
+    let (first, last) = (positions.next()?, positions.next()?);
+    Some(Claim::Active(ItemRange { table, span: KeySpan { first, last } }))
 }
 
 /// Returns all key ranges in which a replica with this claim may have rows.
@@ -167,8 +172,7 @@ impl Claims {
 
     /// Returns the partitions that claim any of these rows, ordered by id.
     pub fn overlapping(&self, range: ItemRange) -> Vec<PartitionId> {
-        let overlaps =
-            |other: ItemRange| other.table == range.table && other.tokens.intersection(&range.tokens).is_some();
+        let overlaps = |other: ItemRange| other.table == range.table && other.span.intersection(&range.span).is_some();
         self.partitions(|claim| claim.range().is_some_and(overlaps))
     }
 
@@ -205,7 +209,7 @@ impl Claims {
             ranges.extend(stored_ranges(partition, self.of(partition)));
             if stator_mutants::is(Mutant::ClearByRange) {
                 let stored = resize::stored_progress(partition, &ViewedRows(rows.view()?)).map_err(damaged)?;
-                let range = stored.map(|(progress, _)| ItemRange { table: progress.table, tokens: progress.tokens });
+                let range = stored.map(|(progress, _)| ItemRange { table: progress.table, span: progress.span });
                 ranges.extend(range.into_iter().flat_map(ItemRange::key_ranges));
             }
         }

@@ -225,7 +225,7 @@ impl Leader {
             self.shared.watchers.start(leadership.term, self.last_assigned.1, now);
             self.began_retired = self.shared.retirement.is_retired();
             if !self.began_retired {
-                self.shared.metering.lead(state.tokens(), now);
+                self.shared.metering.lead(state.span(), now);
             }
             self.shared.metrics.leaders.inc();
         }

@@ -9,16 +9,16 @@ pub use distribution::{HEAT_MAP_RANGES, LoadByToken};
 use distribution::Distribution;
 use parking_lot::Mutex;
 use stator_capacity::insights::AccessedKey;
-use stator_catalog::{CapacityKind, TokenRange};
+use stator_catalog::{CapacityKind, KeySpan};
 use stator_commands::{Command, Reply, capacity::Units};
-use stator_item::{Key, KeyPart, Token, key::row_key_token};
+use stator_item::{Key, KeyPart, KeyPosition, key::row_key_position};
 use stator_rows::expiry::item_of;
 use std::{
     collections::VecDeque,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-/// The number of sampled tokens that are kept.
+/// The number of sampled positions that are kept.
 const SAMPLES_MAX: usize = 64;
 /// 2^64 divided by the golden ratio. Multiplying a counter by it picks commands at irregular distances, so that a
 /// client which cycles through its keys is still sampled evenly.
@@ -35,8 +35,8 @@ pub struct CountedLoad {
     pub writes: u64,
     /// Whether the throughput limit of the partition has throttled a request.
     pub is_throttled: bool,
-    /// The tokens of recent requests. Empty if there were no requests.
-    pub samples: Vec<Token>,
+    /// The positions of recent requests, oldest first. Empty if there were no requests.
+    pub samples: Vec<KeyPosition>,
     /// If one partition key has most of the samples, this is very likely that key. Otherwise it is any key, or empty.
     pub frequent_key: Vec<KeyPart>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct LoadCounter {
 
 #[derive(Default)]
 struct Samples {
-    tokens: VecDeque<Token>,
+    positions: VecDeque<KeyPosition>,
     /// The candidate of a majority vote (Boyer and Moore, 1981) among the keys, and its lead.
     frequent_key: Vec<KeyPart>,
     lead: usize,
@@ -63,11 +63,11 @@ struct Samples {
 }
 
 impl Samples {
-    fn add(&mut self, token: Token, key: Vec<KeyPart>) {
-        if self.tokens.len() == SAMPLES_MAX {
-            self.tokens.pop_front();
+    fn add(&mut self, position: KeyPosition, key: Vec<KeyPart>) {
+        if self.positions.len() == SAMPLES_MAX {
+            self.positions.pop_front();
         }
-        self.tokens.push_back(token);
+        self.positions.push_back(position);
         if key == self.frequent_key {
             // Limit the lead, so that a key which has cooled down is soon replaced.
             self.lead = (self.lead + 1).min(SAMPLES_MAX / 4);
@@ -90,11 +90,12 @@ impl LoadCounter {
         let load = amount.saturating_mul(weight);
         let mut keys = AccessedKey::of(command);
         if let Some(at) = picked.checked_rem(keys.len()) {
-            let key = keys.swap_remove(at).hash;
-            let token = Token::of_all(&key);
+            let AccessedKey { hash: key, range } = keys.swap_remove(at);
+            let query_start = command.page().and_then(|page| page.keys().query_start());
+            let position = query_start.unwrap_or_else(|| KeyPosition::of(&key, &range));
             let mut samples = self.samples.lock();
-            samples.distribution.add(Some(token), load);
-            samples.add(token, key);
+            samples.distribution.add(Some(position.token()), load);
+            samples.add(position, key);
         } else {
             self.samples.lock().distribution.add(None, load);
         }
@@ -102,11 +103,11 @@ impl LoadCounter {
 
     /// Counts the writes of a command that no client has sent, and that therefore consumes no capacity.
     pub fn count_background(&self, command: &Command, reply: &Reply) {
-        let token = |row_key: &[u8]| Some((row_key_token(row_key).ok()?.1, Vec::new()));
-        let item = |key: &Key, bytes: usize| self.count_write(bytes, || Some((key.token(), vec![key.hash.clone()])));
+        let sample = |row_key: &[u8]| Some((row_key_position(row_key).ok()?.1, Vec::new()));
+        let item = |key: &Key, bytes: usize| self.count_write(bytes, || Some((key.position(), vec![key.hash.clone()])));
         match (command, reply) {
             (Command::Deliver(delivery), _) => {
-                delivery.changes.iter().for_each(|row| self.count_write(0, || token(&row.key)));
+                delivery.changes.iter().for_each(|row| self.count_write(0, || sample(&row.key)));
             }
             (Command::Merge(merge), Reply::Merged(merged)) => {
                 let done = (0..).zip(&merge.items).filter(|(index, _)| merged.busy.binary_search(index).is_err());
@@ -115,19 +116,19 @@ impl LoadCounter {
             (Command::Repair(repair), _) => repair.items.iter().for_each(|repair| item(&repair.key, 0)),
             (Command::Expire(expire), Reply::Expired(count)) => {
                 let due = expire.due.iter().take(usize::try_from(*count).unwrap_or(usize::MAX));
-                due.for_each(|due| self.count_write(0, || token(&item_of(due)?.1)));
+                due.for_each(|due| self.count_write(0, || sample(&item_of(due)?.1)));
             }
             _ => {}
         }
     }
 
-    /// Counts a write of `bytes`. `sample` returns its token and partition key, and is called only if they are needed.
-    fn count_write(&self, bytes: usize, sample: impl FnOnce() -> Option<(Token, Vec<KeyPart>)>) {
+    /// Counts a write of `bytes`. `sample` returns its position and partition key, and is seldom called.
+    fn count_write(&self, bytes: usize, sample: impl FnOnce() -> Option<(KeyPosition, Vec<KeyPart>)>) {
         let amount = (bytes as u64).div_ceil(WRITE_UNITS_PER_REQUEST * 1_024).max(1);
-        if let Some((token, key)) = add(&self.writes, amount).and_then(|_| sample()) {
+        if let Some((position, key)) = add(&self.writes, amount).and_then(|_| sample()) {
             let mut samples = self.samples.lock();
-            samples.distribution.add(Some(token), amount * WRITE_WEIGHT);
-            samples.add(token, key);
+            samples.distribution.add(Some(position.token()), amount * WRITE_WEIGHT);
+            samples.add(position, key);
         }
     }
 
@@ -148,19 +149,19 @@ impl LoadCounter {
             reads: counted.0.wrapping_sub(before.0),
             writes: counted.1.wrapping_sub(before.1),
             is_throttled,
-            samples: samples.tokens.iter().copied().collect(),
+            samples: samples.positions.iter().copied().collect(),
             frequent_key: samples.frequent_key.clone(),
         }
     }
 
-    /// Returns the load since the last call, or `None` if there was none. `tokens` is the partition's range. Does not
+    /// Returns the load since the last call, or `None` if there was none. `span` is the partition's. Does not
     /// affect [`LoadCounter::take`].
-    pub fn take_by_token(&self, tokens: TokenRange) -> Option<LoadByToken> {
+    pub fn take_by_token(&self, span: KeySpan) -> Option<LoadByToken> {
         let mut samples = self.samples.lock();
         let (reads, writes) = (self.reads.load(Ordering::Relaxed), self.writes.load(Ordering::Relaxed));
         let counted = reads.wrapping_add(writes.wrapping_mul(WRITE_WEIGHT));
         let load = counted.wrapping_sub(std::mem::replace(&mut samples.taken_by_token, counted));
-        (load > 0).then(|| samples.distribution.take(load, tokens))
+        (load > 0).then(|| samples.distribution.take(load, span))
     }
 }
 
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
     use stator_changelog::ChangedBy;
     use stator_commands::regions::{ItemVersion, Merge, MergeReply};
-    use stator_item::Timestamp;
+    use stator_item::{Timestamp, Token};
 
     #[test]
     fn sampling_is_even_for_a_client_that_cycles_through_its_keys() {
@@ -201,13 +202,13 @@ mod tests {
             counter.count_background(&merge, &Reply::Merged(MergeReply { busy: vec![3], ..MergeReply::default() }));
         }
         let load = counter.take();
-        assert_eq!((load.writes, load.samples[0], load.frequent_key), (400, Token::of(&hash), vec![hash]));
+        assert_eq!((load.writes, load.samples[0].token(), load.frequent_key), (400, Token::of(&hash), vec![hash]));
     }
 
     #[test]
     fn take_and_take_by_token_each_return_the_whole_load_once() {
         let counter = LoadCounter::default();
-        let by_token = || counter.take_by_token(TokenRange::ALL).map(|load| load.iter().sum::<f32>());
+        let by_token = || counter.take_by_token(KeySpan::ALL).map(|load| load.iter().sum::<f32>());
         add(&counter.reads, 34);
         add(&counter.writes, 10);
         assert_eq!((by_token(), by_token()), (Some(64.0), None));
@@ -222,7 +223,7 @@ mod tests {
         let key = |number: u64| vec![KeyPart::String(number.to_string())];
         for number in (0..100).map(|_| 1).chain((0..300).map(|number| if number % 3 == 0 { number } else { 7 })) {
             add(&counter.reads, 2);
-            counter.samples.lock().add(Token(number), key(number));
+            counter.samples.lock().add(Token(number).start(), key(number));
         }
         counter.record_throttled();
         let load = counter.take();

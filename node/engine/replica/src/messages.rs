@@ -188,12 +188,13 @@ impl ReplicaMessages {
     /// Finds all due indexes, and follows their changes until the result is dropped. A leader calls it once per term.
     pub async fn track(&self) -> Result<DueIndexes, Refusal> {
         let generation = self.0.due.messages.bounds.lock().start_tracking();
-        let (indexes, range) = (DueIndexes { messages: self.clone(), generation }, self.0.description().tokens);
+        let indexes = DueIndexes { messages: self.clone(), generation };
+        let (first, last) = self.0.description().span.tokens().into_inner();
         let tokens = self.read(move |reader| {
-            let (mut tokens, mut from) = (Vec::new(), Some(range.first));
-            while let Some(token) = from.map(|from| reader.first_token(from..=range.last)).transpose()?.flatten() {
+            let (mut tokens, mut from) = (Vec::new(), Some(first));
+            while let Some(token) = from.map(|from| reader.first_token(from..=last)).transpose()?.flatten() {
                 tokens.push(token);
-                from = (token < range.last).then(|| Token(token.0 + 1));
+                from = (token < last).then(|| Token(token.0 + 1));
             }
             Ok(tokens)
         });

@@ -22,7 +22,7 @@ use stator_capacity::{
     Cost,
     throttle::{CapacityGrant, Pool, Throttle},
 };
-use stator_catalog::{CapacityKind, TableDescription, TokenRange};
+use stator_catalog::{CapacityKind, KeySpan, TableDescription};
 use stator_commands::{
     Command, Refusal, Reply,
     capacity::{Limit, Throttled, Units},
@@ -214,12 +214,12 @@ impl Meters {
     pub fn record_index_full(
         &self,
         (table, index): (TableId, TableId),
-        tokens: TokenRange,
+        span: KeySpan,
         full_for: Duration,
         now: Duration,
     ) {
         if self.enforces() && !full_for.is_zero() {
-            self.meter(table).throttle.lock().record_full(index, tokens, now + full_for, now);
+            self.meter(table).throttle.lock().record_full(index, span, now + full_for, now);
         }
     }
 
@@ -264,9 +264,9 @@ impl Metering {
     }
 
     /// Registers that this node now leads the partition.
-    pub fn lead(&self, tokens: TokenRange, now: Duration) {
+    pub fn lead(&self, span: KeySpan, now: Duration) {
         if self.enforces() {
-            self.meter.throttle.lock().lead(self.partition, tokens, now);
+            self.meter.throttle.lock().lead(self.partition, span, now);
         }
     }
 

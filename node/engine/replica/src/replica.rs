@@ -26,7 +26,7 @@ use crate::{
     watchers::{WaitPolicy, Watcher},
 };
 use parking_lot::Mutex;
-use stator_catalog::{PartitionDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription};
 use stator_commands::{
     Ask, Command, CommandId, EntryNumber, Refusal, Reply, resize::Resize, transactions::ItemLocation,
 };
@@ -167,14 +167,14 @@ impl Replica {
         self.description().table
     }
 
-    /// Returns a table id and a partition key hash (token) that route commands to this partition.
+    /// Returns a table id and a position that route commands to this partition.
     pub fn location(&self) -> ItemLocation {
-        ItemLocation { table: self.table_id(), token: self.description().tokens.first }
+        ItemLocation { table: self.table_id(), position: self.description().span.first }
     }
 
-    /// Returns the range of partition key hashes (tokens) that the partition owns.
-    pub fn tokens(&self) -> TokenRange {
-        self.shared.state.read().tokens()
+    /// Returns the keys that the partition owns.
+    pub fn span(&self) -> KeySpan {
+        self.shared.state.read().span()
     }
 
     pub fn leadership(&self) -> Leadership {
@@ -188,7 +188,7 @@ impl Replica {
 
     /// Returns the load that this replica has served since the last call, by token range, or `None` if there was none.
     pub fn take_load_by_token(&self) -> Option<crate::LoadByToken> {
-        self.shared.metering.load.take_by_token(self.description().tokens)
+        self.shared.metering.load.take_by_token(self.description().span)
     }
 
     /// Sets whether the table has used up its share of the stream quota on one of the partition's nodes. While this
@@ -359,18 +359,18 @@ impl Replica {
     /// I/O.
     pub fn start_expiry_pass(&self, window: Window, at_most: usize) -> Option<ExpiryPass> {
         let shared = &self.shared;
-        let (table, tokens, view, mut pass) = {
+        let (table, span, view, mut pass) = {
             // The TTL scan need not see writes applied after this point, because applying a write itself updates the
             // partition's earliest expiry time.
             let state = shared.state.read();
             let pass = ExpiryPass::start(window, shared.due.no_expiry_before_s.clone());
-            (state.table(), state.tokens(), shared.rows.view(), pass)
+            (state.table(), state.span(), shared.rows.view(), pass)
         };
         let view = view.inspect_err(|error| shared.fail(error)).ok()?;
         if shared.unusable().is_some() {
             return None;
         }
-        let found = expiry::due(table, tokens, pass.scan_window(), at_most, &ViewedRows(view));
+        let found = expiry::due(table, span, pass.scan_window(), at_most, &ViewedRows(view));
         pass.set_result(found.inspect_err(|error| shared.fail(error)).ok()?);
         Some(pass)
     }

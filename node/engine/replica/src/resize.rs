@@ -197,7 +197,7 @@ pub fn build_successors(rows: &dyn Rows, claims: &Claims, node: NodeId) -> Resul
             for other in plan.sources.iter().filter(|other| **other != source) {
                 states.extend(final_state(rows, *other)?);
             }
-            states.sort_by_key(|source| source.state.tokens().first);
+            states.sort_by_key(|source| source.state.span().first);
             write_successors(rows, claims, node, &plan, states)?;
             built.push(plan);
         }

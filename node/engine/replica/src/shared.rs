@@ -157,7 +157,7 @@ impl Shared {
         let claim =
             StoredReplica::read(&*deps.rows, description.id, new_claim)?.map_or(new_claim, |stored| stored.claim);
         deps.claims.insert(description.id, StoredReplica { id: Some(replica), claim });
-        let fresh = PartitionState::new(description.id, description.table, description.tokens);
+        let fresh = PartitionState::new(description.id, description.table, description.span);
         let shared = Shared {
             partition: description.id,
             replica,

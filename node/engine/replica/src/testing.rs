@@ -9,9 +9,9 @@ pub(crate) use node::{Node, environment};
 pub(crate) use state::{TERM, apply, apply_in, committed, deliver, fill, next_entry};
 
 use stator_catalog::{
-    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, PartitionDescription,
+    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, KeySpan, PartitionDescription,
     StreamDescription, StreamLabel, StreamStatus, StreamView, TableClass, TableDescription, TableStatus, Throughput,
-    TimeToLive, TimeToLiveStatus, TokenRange,
+    TimeToLive, TimeToLiveStatus,
 };
 use stator_commands::{
     Refusal, Reply,
@@ -51,11 +51,11 @@ pub(crate) fn assert_unavailable(outcome: Outcome) {
 
 /// Returns the test table's only partition.
 pub(crate) fn partition() -> PartitionDescription {
-    partition_of(TABLE, PARTITION.0, TokenRange::ALL)
+    partition_of(TABLE, PARTITION.0, KeySpan::ALL)
 }
 
-pub(crate) fn partition_of(table: TableId, id: u64, tokens: TokenRange) -> PartitionDescription {
-    PartitionDescription { id: PartitionId(id), table, tokens, epoch: 1, members: Vec::new() }
+pub(crate) fn partition_of(table: TableId, id: u64, span: KeySpan) -> PartitionDescription {
+    PartitionDescription { id: PartitionId(id), table, span, epoch: 1, members: Vec::new() }
 }
 
 pub(crate) fn attribute(name: &str) -> KeyAttribute {
@@ -172,6 +172,6 @@ pub(crate) fn transact(put: Put, request: Option<RequestToken>) -> TransactOne {
 }
 
 pub(crate) fn prepare(put: Put, request: Option<RequestToken>) -> Prepare {
-    let home = ItemLocation { table: TABLE, token: put.key.token() };
+    let home = ItemLocation { table: TABLE, position: put.key.position() };
     Prepare { transaction: TransactionId::default(), home, writes: vec![TransactionWrite::Put(put)], request }
 }

@@ -138,6 +138,7 @@ impl SystemItems {
             index: IndexNumber::ITEMS,
             range: PageRange::Hash { hash: KeyPart::String(hash.to_owned()), range },
             after,
+            from: None,
             backward,
             items_max: Some(items_max),
             bytes_max: PAGE_BYTES_MAX,
@@ -164,7 +165,7 @@ impl SystemItems {
         consistency: Consistency,
         deadline: Deadline,
     ) -> Result<A::Answer, Refusal> {
-        self.partition_client.ask((table, SystemItems::token(hash)), command, consistency, deadline).await
+        self.partition_client.ask((table, SystemItems::token(hash).start()), command, consistency, deadline).await
     }
 }
 

@@ -40,7 +40,7 @@ impl Coordinator {
                 ChangeError::DeadlinePassed => Refusal::DeadlinePassed,
             })?;
         let put = request.claim(tables, self.environment.clock.wall_ms());
-        let location = (table, put.key.token());
+        let location = (table, put.key.position());
         match self.partition_client.ask(location, put, Consistency::Strong, deadline).await {
             Ok(written) => Ok(written.old_bytes > 0),
             Err(Refusal::ConditionFailed { old_item }) => Err(request.claim_refusal(tables, old_item.as_deref())),
@@ -75,7 +75,7 @@ impl Coordinator {
     pub(crate) async fn reset_claim(&self, request: &RequestToken, tables: ClaimedTables, deadline: Deadline) {
         let Some(table) = known_system_table(&*self.tables, SystemTable::RequestTokens) else { return };
         let put = request.reset_claim(tables, self.environment.clock.wall_ms());
-        let location = (table, put.key.token());
+        let location = (table, put.key.position());
         if let Err(refusal) = self.partition_client.ask(location, put, Consistency::Strong, deadline).await {
             tracing::debug!(
                 %refusal,

@@ -347,7 +347,7 @@ impl Coordinator {
             prepared: prepared.timestamp,
             participants: participants.clone(),
             request: transaction.request.clone(),
-            home: transaction.home.token,
+            home: transaction.home.position,
         };
         let decide = Decide { transaction: transaction.id, verdict };
         let home = Part::single(transaction.home, ());
@@ -386,7 +386,7 @@ impl Coordinator {
 fn locations(parts: &[Part<TransactionWrite>]) -> Vec<ItemLocation> {
     let of_part = |part: &Part<TransactionWrite>| {
         let table = part.location.table;
-        part.items.iter().map(move |write| ItemLocation { table, token: write.key().token() }).collect::<Vec<_>>()
+        part.items.iter().map(move |write| ItemLocation { table, position: write.key().position() }).collect::<Vec<_>>()
     };
     let mut locations: Vec<ItemLocation> = parts.iter().flat_map(of_part).collect();
     locations.sort_unstable();

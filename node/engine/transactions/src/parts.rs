@@ -42,7 +42,7 @@ pub(crate) fn parts<T>(
     let mut parts: Vec<Part<T>> = Vec::new();
     let mut known: BTreeMap<PartitionId, usize> = BTreeMap::new();
     for (at, (location, item)) in items.into_iter().enumerate() {
-        let partition = client.partition_of(location.table, location.token).map(|partition| partition.id);
+        let partition = client.partition_of(location.table, location.position).map(|partition| partition.id);
         let part = partition.map_or(parts.len(), |partition| *known.entry(partition).or_insert(parts.len()));
         if part == parts.len() {
             parts.push(Part { partition, location, positions: Vec::new(), items: Vec::new() });
@@ -127,7 +127,7 @@ impl<T> Part<T> {
         start_ts: Option<Timestamp>,
         deadline: Deadline,
     ) -> BoxFuture<'c, Result<Reply, Refusal>> {
-        let follow = Some(self.location.token);
+        let follow = Some(self.location.position);
         self.submit_with(client, command, SubmitOptions { start_ts, follow, ..SubmitOptions::strong(deadline) })
     }
 
@@ -137,11 +137,11 @@ impl<T> Part<T> {
         command: Command,
         options: SubmitOptions,
     ) -> BoxFuture<'c, Result<Reply, Refusal>> {
-        let ItemLocation { table, token } = self.location;
+        let ItemLocation { table, position } = self.location;
         match (self.partition, options.start_ts) {
             (Some(partition), _) => client.submit_to(partition, command, options),
-            (None, Some(start_ts)) => client.submit_with_start_ts(table, token, command, start_ts, options.deadline),
-            (None, None) => client.submit(table, token, command, Consistency::Strong, options.deadline),
+            (None, Some(start_ts)) => client.submit_with_start_ts(table, position, command, start_ts, options.deadline),
+            (None, None) => client.submit(table, position, command, Consistency::Strong, options.deadline),
         }
     }
 
@@ -152,8 +152,8 @@ impl<T> Part<T> {
         location_of: impl Fn(&T) -> ItemLocation,
         deadline: Deadline,
     ) -> Result<Vec<Part<T>>, Refusal> {
-        let ItemLocation { table, token } = self.location;
-        while client.partition_of(table, token).map(|partition| partition.id) == self.partition {
+        let ItemLocation { table, position } = self.location;
+        while client.partition_of(table, position).map(|partition| partition.id) == self.partition {
             if environment.clock.elapsed() + REGROUP_INTERVAL >= deadline.0 {
                 return Err(Refusal::Unavailable("the successors of a retired partition are not known yet".to_owned()));
             }
@@ -173,7 +173,7 @@ impl Part<TransactionWrite> {
         deadline: Deadline,
     ) -> Result<Vec<Part<TransactionWrite>>, Refusal> {
         let table = self.location.table;
-        self.clone().regroup(routing, |write| ItemLocation { table, token: write.key().token() }, deadline).await
+        self.clone().regroup(routing, |write| ItemLocation { table, position: write.key().position() }, deadline).await
     }
 
     /// Returns whether all writes fit in one command to another node.
@@ -201,7 +201,7 @@ impl Part<TransactionWrite> {
                     chunk.items.push(write);
                 }
                 None => {
-                    let location = ItemLocation { table: self.location.table, token: write.key().token() };
+                    let location = ItemLocation { table: self.location.table, position: write.key().position() };
                     chunks.push(Part { partition: self.partition, location, positions: vec![at], items: vec![write] });
                     (bytes, expression_bytes) = (of_write, of_expressions);
                 }
@@ -249,12 +249,12 @@ mod tests {
             (all(&check), &[10, 10, 5]),
         ];
         for (items, expected) in writes {
-            let location = ItemLocation { table: TableId(1), token: items[0].key().token() };
+            let location = ItemLocation { table: TableId(1), position: items[0].key().position() };
             let chunks =
                 Part { partition: None, location, positions: (0..25).collect(), items: items.clone() }.into_chunks();
             assert_eq!(chunks.iter().map(|chunk| chunk.items.len()).collect::<Vec<_>>(), expected);
             assert_eq!(chunks[0].location, location);
-            assert!(chunks.iter().all(|chunk| chunk.location.token == chunk.items[0].key().token()));
+            assert!(chunks.iter().all(|chunk| chunk.location.position == chunk.items[0].key().position()));
             assert_eq!(in_order(chunks.into_iter().map(|chunk| (chunk.positions, chunk.items)).collect()), items);
         }
     }

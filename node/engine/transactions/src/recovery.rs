@@ -189,7 +189,7 @@ impl Recovery {
 /// and the number returned per group is limited.
 fn oldest(state: &PartitionState, catalog: &Catalog) -> Vec<(RequiredPartitions, UnfinishedTransaction)> {
     let partition_of = |location: &ItemLocation| {
-        let partition = catalog.routing().partition(location.table, location.token)?;
+        let partition = catalog.routing().partition(location.table, location.position)?;
         Some(partition.id).filter(|_| !stator_mutants::is(Mutant::RecoverOldestOnly))
     };
     let mut counts: BTreeMap<RequiredPartitions, usize> = BTreeMap::new();

@@ -68,7 +68,7 @@ impl Coordinator {
             };
             // Start again, so that both rounds of reads go to the same partitions.
             let (routing, table) = ((&*self.partition_client, &self.environment), retired.location.table);
-            let location_of = move |get: &Get| ItemLocation { table, token: get.key.token() };
+            let location_of = move |get: &Get| ItemLocation { table, position: get.key.position() };
             parts.extend(Box::pin(retired.regroup(routing, location_of, deadline)).await?);
         }
     }
@@ -112,14 +112,14 @@ impl Coordinator {
     /// Other errors are ignored here, because the reads that follow report them.
     async fn admit_reads(&self, parts: &[Part<Get>], deadline: Deadline) -> Result<Round, Refusal> {
         let [first, _, ..] = parts else { return Ok(Round::Items) };
-        if self.partition_client.admitting_node(first.location.table, first.location.token).is_none() {
+        if self.partition_client.admitting_node(first.location.table, first.location.position).is_none() {
             return Ok(Round::Items);
         }
         let mut checks = Vec::with_capacity(parts.len());
         for Part { location, .. } in parts {
             checks.push(self.partition_client.submit(
                 location.table,
-                location.token,
+                location.position,
                 CheckCapacity.into(),
                 Consistency::Strong,
                 deadline,

@@ -170,9 +170,10 @@ pub(super) fn hot_key(seed: u64) -> ScenarioResult {
                 ctx.read(FIRST, HOT, NODE_TIMEOUT).await;
                 sleep(Duration::from_millis(10)).await;
             }
-            let owner = catalog(ctx).routing().partition(ctx.table, token).cloned().expect("a partition owns the key");
+            let owner =
+                catalog(ctx).routing().partition(ctx.table, token.start()).cloned().expect("a partition owns the key");
             let hot_keys = balance::status(&node).await.unwrap_or_default().hot_keys;
-            is_named = owner.tokens.first == owner.tokens.last
+            is_named = owner.span.token_count() == 1
                 && hot_keys.iter().any(|hot| hot.partition == owner.id && hot.key == [key.clone()]);
         }
         result.record((!is_named).then(|| "the hot key was not split off and reported".to_owned()));

@@ -12,7 +12,7 @@ use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, MembershipPlan, MembershipProposal, Outcome, Role};
 use stator_cluster::ReplicaReport;
 use stator_dynamodb_api::Operation;
-use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
+use stator_item::{KeyPart, KeyPosition, NodeId, PartitionId, TableId};
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
@@ -217,8 +217,8 @@ impl ScenarioContext {
 
     pub fn partition_of(&self, pk: &str) -> PartitionId {
         let catalog = self.cluster.newest_catalog().expect("a node is up");
-        let token = Token::of(&KeyPart::String(pk.into()));
-        catalog.routing().partition(self.table, token).expect("each token has a partition").id
+        let position = KeyPosition::of(&[KeyPart::String(pk.into())], &[]);
+        catalog.routing().partition(self.table, position).expect("each key has a partition").id
     }
 
     /// Returns the `number`th key in the same partition as "key 0" if `same_partition` is set, and otherwise in the

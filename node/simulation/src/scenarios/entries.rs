@@ -2,7 +2,7 @@
 //! other task runs between computing a command's result and appending it to the log.
 
 use super::ScenarioResult;
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_commands::EntryNumber;
 use stator_item::{PartitionId, TableId, Timestamp};
 use stator_partition::{Effects, Entry, Outcome, PartitionState, apply, effects::StateChange};
@@ -22,7 +22,7 @@ fn entry(number: u64, after: u64) -> Entry {
 
 /// Applies the entries `before` and then `last`, and checks that `last` has no effect.
 fn has_no_effect(before: &[Entry], last: &Entry, log_term: u64) -> ScenarioResult {
-    let mut state = PartitionState::new(PartitionId(2), TableId(2), TokenRange::ALL);
+    let mut state = PartitionState::new(PartitionId(2), TableId(2), KeySpan::ALL);
     let mut result = ScenarioResult::default();
     for entry in before {
         let outcome = apply(entry.clone(), TERM, &mut state).outcome;

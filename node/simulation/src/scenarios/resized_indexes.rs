@@ -199,7 +199,7 @@ pub(super) fn late_delivery(seed: u64) -> ScenarioResult {
     run_with_index(seed, async |ctx, index| {
         let (mut result, source, receiver) = (ScenarioResult::default(), NodeId(1), NodeId(4));
         let (catalog, network) = (ctx.cluster.newest_catalog().expect("a node is up"), ctx.cluster.network.clone());
-        let of_index = catalog.routing().partition(index, Token::MIN).expect("the index has a partition").id;
+        let of_index = catalog.routing().partition(index, Token::MIN.start()).expect("the index has a partition").id;
         let put = |n: u32| json!({"TableName": TABLE, "Item": with(key("any"), json!({"n": number(n)}))});
         ctx.make_leader(ctx.partition_of("any"), source).await;
         ctx.make_leader(of_index, receiver).await;

@@ -17,7 +17,7 @@ use stator_assembly::AllSettings;
 use stator_cluster::{Consistency, RECORD_WAIT_MAX};
 use stator_commands::streams::{DescribeShards, ReadShard};
 use stator_dynamodb_api::Operation;
-use stator_item::Token;
+use stator_item::KeyPosition;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -112,7 +112,7 @@ pub(super) fn waiting_reader(seed: u64) -> ScenarioResult {
         // Wait until leadership is balanced, because a waiting read returns immediately when the leader changes.
         sleep(Duration::from_secs(10)).await;
         let node = ctx.cluster.node(TABLE_NODES[seed as usize % 3]).expect("the node is running");
-        let (partition_client, target) = (node.partition_client(), (ctx.table, Token(0)));
+        let (partition_client, target) = (node.partition_client(), (ctx.table, KeyPosition::MIN));
         let catalog = ctx.cluster.newest_catalog().expect("a node is up");
         let stream = catalog.table(view).and_then(|table| table.stream()).expect("the table has a stream").label;
         let shards = DescribeShards { stream, after: None, shards_max: 1 };

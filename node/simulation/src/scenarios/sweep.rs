@@ -25,14 +25,14 @@ use tokio::time::sleep;
 const MANY: usize = 140;
 
 pub fn location_of(table: TableId, pk: &str) -> ItemLocation {
-    ItemLocation { table, token: Token::of(&KeyPart::String(pk.into())) }
+    ItemLocation { table, position: Token::of(&KeyPart::String(pk.into())).start() }
 }
 
 async fn ask<A: Ask>(cluster: &Cluster, at: ItemLocation, command: A) -> A::Answer {
     let node = cluster.node(TABLE_NODES[0]).expect("the node is running");
     let answer = node
         .partition_client()
-        .ask((at.table, at.token), command, Consistency::Strong, node.deadline(NODE_TIMEOUT))
+        .ask((at.table, at.position), command, Consistency::Strong, node.deadline(NODE_TIMEOUT))
         .await;
     answer.expect("the partition responds")
 }
@@ -68,7 +68,7 @@ async fn try_commit(
     (transaction, prepared): (TransactionId, Timestamp),
 ) -> bool {
     let participants = vec![location_of(ctx.table, pk)];
-    let verdict = Verdict::Commit { prepared, participants, request: None, home: home.token };
+    let verdict = Verdict::Commit { prepared, participants, request: None, home: home.position };
     ask(&ctx.cluster, home, Decide { transaction, verdict }).await != Decision::Aborted
 }
 

@@ -24,13 +24,8 @@ async fn items(node: &Node) -> u64 {
     let table = catalog.system_table(SystemTable::FunctionLogs).expect("the logs table exists").id;
     let mut items = 0;
     for partition in catalog.routing().partitions(table) {
-        let counting = partition_client.submit(
-            table,
-            partition.tokens.first,
-            Command::Count(Count),
-            Consistency::Strong,
-            deadline,
-        );
+        let counting =
+            partition_client.submit(table, partition.span.first, Command::Count(Count), Consistency::Strong, deadline);
         let Ok(Reply::Counts(counts)) = counting.await else { panic!("the partition did not return its item count") };
         items += counts.iter().map(|count| count.items).sum::<u64>();
     }

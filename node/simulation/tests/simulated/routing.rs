@@ -3,7 +3,7 @@
 use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec};
 use stator_cluster::{Consistency, Tables};
-use stator_item::{NodeId, Token};
+use stator_item::{KeyPosition, NodeId, Token};
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -17,7 +17,8 @@ fn check_routes(cluster: &Cluster) -> NodeId {
     let nodes = Vec::from_iter(cluster.nodes().into_iter().filter_map(|id| cluster.node(id)));
     let leader = nodes.iter().find(|node| Tables::leads(&***node, table, Token(0))).expect("a node leads").id();
     for node in nodes {
-        let first = |consistency| Tables::direct_route(&*node, table, Token(0), consistency).map(|it| it.nodes[0]);
+        let first =
+            |consistency| Tables::direct_route(&*node, table, KeyPosition::MIN, consistency).map(|it| it.nodes[0]);
         assert_eq!(first(Consistency::Strong), Some(leader).filter(|leader| *leader != node.id()));
         assert_eq!(first(Consistency::Eventual), None, "each replica serves eventually consistent reads");
     }

@@ -156,7 +156,7 @@ fn keys(cluster: &Cluster, table: &str) -> [String; 2] {
     let id = catalog.table(table).expect("the table exists").id;
     let of = |pk: &str| {
         let token = Token::of(&KeyPart::String(pk.into()));
-        catalog.routing().partition(id, token).expect("each token has a partition").id
+        catalog.routing().partition(id, token.start()).expect("each token has a partition").id
     };
     let all: Vec<String> = (0..100).map(|number| format!("key {number}")).collect();
     let other = all.iter().find(|pk| of(pk) != of(&all[0])).expect("there are two partitions");

@@ -9,7 +9,7 @@ use stator_catalog::{
 use stator_cluster::{CatalogPredicate, ChangeError, Consistency, Deadline, PartitionClient, SubmitOptions, Tables};
 use stator_commands::{Command, Refusal, Reply};
 use stator_environment::{BoxFuture, Clock, SystemClock};
-use stator_item::{PartitionId, TableId, Timestamp, Token};
+use stator_item::{KeyPosition, PartitionId, TableId, Timestamp, Token};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -23,8 +23,8 @@ const NOW_MS: u64 = 1_000;
 /// A command that was submitted to a [`FakeCluster`], with the arguments of the call.
 pub struct PartitionRequest {
     pub table: TableId,
-    pub token: Token,
-    /// The partition that owns the command's partition key hash (token), or `None` if the table is not in the catalog.
+    pub position: KeyPosition,
+    /// The partition that owns the command's position, or `None` if the table is not in the catalog.
     pub partition: Option<PartitionId>,
     pub command: Command,
     pub consistency: Consistency,
@@ -49,9 +49,14 @@ pub trait Partitions: Send + Sync + 'static {
         Timestamp::MIN
     }
 
-    /// Returns the partition that holds the partition key hash `token`.
-    fn by_token(&self, catalog: &Catalog, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
-        catalog.routing().partition(table, token).cloned()
+    /// Returns the partition that holds `position`.
+    fn by_position(
+        &self,
+        catalog: &Catalog,
+        table: TableId,
+        position: KeyPosition,
+    ) -> Option<Arc<PartitionDescription>> {
+        catalog.routing().partition(table, position).cloned()
     }
 
     /// Returns the partition with this id.
@@ -81,7 +86,7 @@ pub struct FakeCluster<P = MemoryPartitions> {
     /// Whether table creations, updates and deletions complete automatically.
     pub auto_complete: Mutex<bool>,
     /// Commands for these partition key hashes fail as unavailable.
-    pub unavailable: Mutex<Vec<Token>>,
+    pub unavailable: Mutex<Vec<KeyPosition>>,
     /// If set, the next catalog change fails with this error.
     pub change_failure: Mutex<Option<ChangeError>>,
 }
@@ -175,14 +180,14 @@ impl<P: Partitions> FakeCluster<P> {
             Fault::Panic => panic!("panic injected by the test"),
             Fault::None | Fault::Wait => {}
         }
-        if self.unavailable.lock().contains(&request.token) {
-            return Err(Refusal::Unavailable("the test has made this token unavailable".to_owned()));
+        if self.unavailable.lock().contains(&request.position) {
+            return Err(Refusal::Unavailable("the test has made this position unavailable".to_owned()));
         }
         self.partitions.answer(request).await
     }
 
-    fn partition(&self, table: TableId, token: Token) -> Option<PartitionId> {
-        self.catalog().routing().partition(table, token).map(|partition| partition.id)
+    fn partition(&self, table: TableId, position: KeyPosition) -> Option<PartitionId> {
+        self.catalog().routing().partition(table, position).map(|partition| partition.id)
     }
 }
 
@@ -204,13 +209,13 @@ impl<P: Partitions> PartitionClient for FakeCluster<P> {
     fn submit(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         consistency: Consistency,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let (partition, start_ts) = (self.partition(table, token), None);
-        Box::pin(self.answer(PartitionRequest { table, token, partition, command, consistency, start_ts, deadline }))
+        let (partition, start_ts) = (self.partition(table, position), None);
+        Box::pin(self.answer(PartitionRequest { table, position, partition, command, consistency, start_ts, deadline }))
     }
 
     fn new_start_ts(&self) -> Timestamp {
@@ -220,13 +225,13 @@ impl<P: Partitions> PartitionClient for FakeCluster<P> {
     fn submit_with_start_ts(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         start_ts: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let (partition, consistency, start_ts) = (self.partition(table, token), Consistency::Strong, Some(start_ts));
-        Box::pin(self.answer(PartitionRequest { table, token, partition, command, consistency, start_ts, deadline }))
+        let (partition, consistency, start_ts) = (self.partition(table, position), Consistency::Strong, Some(start_ts));
+        Box::pin(self.answer(PartitionRequest { table, position, partition, command, consistency, start_ts, deadline }))
     }
 
     fn submit_to(
@@ -239,12 +244,12 @@ impl<P: Partitions> PartitionClient for FakeCluster<P> {
         let Some(found) = self.partitions.by_id(&self.catalog(), partition) else {
             return Box::pin(async { Err(Refusal::Retired { successors: Vec::new() }) });
         };
-        let (table, token, partition) = (found.table, follow.unwrap_or(found.tokens.first), Some(partition));
-        Box::pin(self.answer(PartitionRequest { table, token, partition, command, consistency, start_ts, deadline }))
+        let (table, position, partition) = (found.table, follow.unwrap_or(found.span.first), Some(partition));
+        Box::pin(self.answer(PartitionRequest { table, position, partition, command, consistency, start_ts, deadline }))
     }
 
-    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
-        self.partitions.by_token(&self.catalog(), table, token)
+    fn partition_of(&self, table: TableId, position: KeyPosition) -> Option<Arc<PartitionDescription>> {
+        self.partitions.by_position(&self.catalog(), table, position)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::{PartitionRequest, Partitions};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_catalog::{Catalog, TableDescription, TokenRange};
+use stator_catalog::{Catalog, KeySpan, TableDescription};
 use stator_commands::{Command, CommandId, Refusal, Reply};
 use stator_item::{Bounds, PartitionId, TableId, Timestamp};
 use stator_partition::{Attempt, Base, Call, Now, Overlay, Pack, PartitionState, apply, evaluate};
@@ -68,8 +68,8 @@ struct Partition {
 }
 
 impl Partition {
-    fn new(id: PartitionId, table: TableId, tokens: TokenRange) -> Partition {
-        let state = PartitionState::new(id, table, tokens);
+    fn new(id: PartitionId, table: TableId, span: KeySpan) -> Partition {
+        let state = PartitionState::new(id, table, span);
         let mut rows = Rows::default();
         rows.write(&state.first_rows());
         Partition { state, rows, commands_count: 0 }
@@ -120,7 +120,7 @@ impl Partitions for MemoryPartitions {
     async fn answer(&self, request: PartitionRequest) -> Result<Reply, Refusal> {
         let mut partitions = self.0.lock();
         let holds = |(table, partition): &&mut (TableId, Partition)| {
-            *table == request.table && partition.state.tokens().contains(request.token)
+            *table == request.table && partition.state.span().contains(request.position)
         };
         let (_, partition) = partitions.iter_mut().find(holds).ok_or(Refusal::NoSuchTable)?;
         partition.answer(&request.command)
@@ -130,7 +130,7 @@ impl Partitions for MemoryPartitions {
         let mut partitions = self.0.lock();
         if !partitions.iter().any(|(id, _)| *id == table.id) {
             for partition in catalog.partitions().filter(|partition| partition.table == table.id) {
-                partitions.push((table.id, Partition::new(partition.id, table.id, partition.tokens)));
+                partitions.push((table.id, Partition::new(partition.id, table.id, partition.span)));
             }
         }
         for (_, partition) in partitions.iter_mut().filter(|(id, _)| *id == table.id) {

@@ -178,11 +178,20 @@ fn loss_of_a_node_is_absorbed_only_if_its_replicas_fit_on_nodes_that_lack_them()
 }
 
 #[test]
+fn partition_far_above_the_split_size_is_reported_unless_it_has_a_cut() {
+    let mut cluster = given("aaa", "123 213 312").with_mib(&[4_097, 4_097, 4_096]);
+    cluster.stats(2).size_cut = Some(Token(5).start());
+    let status =
+        crate::status::BalancerStatus::of(&cluster.catalog, &cluster.view, &cluster.settings, &Default::default());
+    assert_eq!(Vec::from_iter(status.oversized.iter().map(|one| one.partition)), [PartitionId(1)]);
+}
+
+#[test]
 fn large_partitions_split_one_at_a_time_on_each_node() {
     let large = |zones, layout| {
         given(zones, layout)
             .with_mib(&[1_025, 1_030])
-            .with(&[1, u64::MAX], |stats, cut| stats.size_cut = Some(Token(cut)))
+            .with(&[1, u64::MAX], |stats, cut| stats.size_cut = Some(Token(cut).start()))
     };
     assert_eq!(large("aaa", "123 213").moves(), ["split 2 Size"]);
     assert_eq!(large("aaaaaa", "123 456").moves(), ["split 2 Size", "split 1 Size"]);
@@ -219,7 +228,7 @@ fn hot_partition_splits_after_two_minutes() {
     for (seconds, expected) in [(119, &NONE[..]), (120, &["split 1 Load"])] {
         let mut cluster = given("aaa", "123");
         cluster.stats(1).hot_since = Some(cluster.view.now - Duration::from_secs(seconds));
-        cluster.stats(1).load_cut = Some(Token(5));
+        cluster.stats(1).load_cut = Some(Token(5).start());
         assert_eq!(cluster.moves(), expected);
     }
 }
@@ -304,7 +313,7 @@ fn partition_with_a_resize_plan_is_left_alone() {
     let mut cluster = given("abcb", "124");
     apply(
         &mut cluster.catalog,
-        Change::Resize(ResizeChange::PlanSplit { partition: PartitionId(1), epoch: 1, cut: Token(9) }),
+        Change::Resize(ResizeChange::PlanSplit { partition: PartitionId(1), epoch: 1, cut: Token(9).start() }),
     );
     assert_eq!(cluster.all_moves(), NONE);
     cluster.view.presumed_lost.insert(NodeId(4));

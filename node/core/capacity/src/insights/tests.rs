@@ -1,5 +1,5 @@
 use super::*;
-use stator_catalog::{CapacityKind, TokenRange};
+use stator_catalog::{CapacityKind, KeySpan};
 use stator_commands::{
     capacity::{Limit, Throttled},
     items::{Count, Get, GlobalWrite, ItemsAs, Page, PageRange, Put, WriteOptions},
@@ -24,6 +24,7 @@ fn page(range: PageRange) -> Command {
         index: IndexNumber::ITEMS,
         range,
         after: None,
+        from: None,
         backward: false,
         items_max: None,
         bytes_max: 1,
@@ -62,11 +63,11 @@ fn contributor_insights_extracts_the_keys_that_a_get_query_or_transaction_access
         let (key, item, options) = (item_key(hash, None), Bytes::new(), WriteOptions::default());
         TransactionWrite::Put(Put { key, item, options })
     };
-    let home = ItemLocation { table: TableId(1), token: Token(0) };
+    let home = ItemLocation { table: TableId(1), position: Token(0).start() };
     let transaction = TransactionId { start_ts: Timestamp::MIN, number: 1 };
     let prepare = Prepare { transaction, home, writes: vec![put("a"), put("b")], request: None };
     assert_eq!(AccessedKey::of(&Command::Prepare(Box::new(prepare))), [key("a", None), key("b", None)]);
-    assert_eq!(AccessedKey::of(&page(PageRange::Tokens(TokenRange::ALL))), []);
+    assert_eq!(AccessedKey::of(&page(PageRange::Span(KeySpan::ALL.into()))), []);
     assert_eq!(AccessedKey::of(&Command::Count(Count)), []);
 }
 

@@ -68,7 +68,7 @@ fn with_index(write_units: u64, table: TableDescription) -> TableDescription {
 /// Returns the throttle of a node that leads the partitions `led`, out of `of` equally sized partitions.
 fn node(led: std::ops::Range<u64>, of: u64) -> Throttle {
     let mut throttle = Throttle::new(TABLE);
-    led.for_each(|number| throttle.lead(PartitionId(number), TokenRange::slice(number, of), Duration::ZERO));
+    led.for_each(|number| throttle.lead(PartitionId(number), KeySpan::slice(number, of), Duration::ZERO));
     throttle
 }
 
@@ -166,7 +166,7 @@ fn throttling_reason_names_the_exceeded_limit() {
     );
 
     let mut of_index = Throttle::new(INDEX);
-    of_index.lead(PartitionId(0), TokenRange::ALL, now);
+    of_index.lead(PartitionId(0), KeySpan::ALL, now);
     of_index.charge(PartitionId(0), &indexed, (CapacityKind::Read, &cost(7)), now);
     assert_eq!(reason(&mut of_index, &indexed, CapacityKind::Read), "IndexReadProvisionedThroughputExceeded");
 }
@@ -175,7 +175,7 @@ fn throttling_reason_names_the_exceeded_limit() {
 fn global_index_partition_is_throttled_at_its_own_hard_limit() {
     let indexed = with_index(2_000, provisioned_table(1, 9_000));
     let mut of_index = Throttle::new(INDEX);
-    let halves = [TokenRange::slice(0, 2), TokenRange::slice(1, 2)];
+    let halves = [KeySpan::slice(0, 2), KeySpan::slice(1, 2)];
     of_index.lead(PartitionId(8), halves[0], Duration::ZERO);
     of_index.lead(PartitionId(9), halves[1], Duration::ZERO);
 
@@ -200,7 +200,7 @@ fn global_index_partition_is_throttled_at_its_own_hard_limit() {
     let entries = ["a", "b", "c", "d", "e", "f"].map(|hash| entry(hash, 1));
     let (full, other): (Vec<&EntryCost>, Vec<&EntryCost>) = entries
         .iter()
-        .partition(|entry| halves[0].contains(key::row_key_token(&entry.row_key).expect("the row key is valid").1));
+        .partition(|entry| halves[0].contains(key::row_key_position(&entry.row_key).expect("the row key is valid").1));
     assert!(!full.is_empty() && !other.is_empty(), "both index partitions must have entries");
     source.record_full(INDEX, halves[0], full_for, Duration::ZERO);
     for entry in other {
@@ -245,7 +245,7 @@ fn new_leader_starts_without_burst_capacity() {
     let table = provisioned_table(1, 10);
     let mut throttle = node(0..1, 2);
     assert_eq!(consume(&mut throttle, &table, 0, 1, Duration::ZERO), 5);
-    throttle.lead(PartitionId(1), TokenRange::slice(1, 2), SECOND);
+    throttle.lead(PartitionId(1), KeySpan::slice(1, 2), SECOND);
     assert_eq!(
         consume(&mut throttle, &table, 1, 1, SECOND),
         5,
@@ -255,7 +255,7 @@ fn new_leader_starts_without_burst_capacity() {
     throttle.leave(PartitionId(0), SECOND * 3);
     assert_eq!(consume(&mut throttle, &table, 1, 1, SECOND * 4), 15);
     throttle.leave(PartitionId(1), SECOND * 4);
-    throttle.lead(PartitionId(0), TokenRange::slice(0, 2), SECOND * 900);
+    throttle.lead(PartitionId(0), KeySpan::slice(0, 2), SECOND * 900);
     assert_eq!(consume(&mut throttle, &table, 0, 1, SECOND * 1_000), 5);
 }
 
@@ -336,7 +336,7 @@ proptest! {
                     if let Some(before) = leaders[partition as usize].replace(node) {
                         nodes[before].leave(PartitionId(partition), now);
                     }
-                    nodes[node].lead(PartitionId(partition), TokenRange::slice(partition, PARTITIONS), now);
+                    nodes[node].lead(PartitionId(partition), KeySpan::slice(partition, PARTITIONS), now);
                     changes += 1;
                 }
             }
@@ -381,7 +381,7 @@ proptest! {
     ) {
         let table = provisioned_table(units, units);
         let mut throttle = Throttle::new(TABLE);
-        throttle.lead(PartitionId(0), TokenRange { first: Token(first), last: Token(u64::MAX) }, Duration::ZERO);
+        throttle.lead(PartitionId(0), KeySpan::of_tokens(Token(first), Token(u64::MAX)), Duration::ZERO);
         for now in [Duration::ZERO, Duration::from_nanos(nanos), Duration::MAX, Duration::ZERO] {
             let _ = throttle.admit(PartitionId(0), &table, CapacityKind::Read, now);
             throttle.charge(PartitionId(0), &table, (CapacityKind::Read, &cost(consumed)), now);

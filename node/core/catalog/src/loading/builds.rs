@@ -120,7 +120,7 @@ fn start_build(catalog: &mut Catalog, former: &PartitionDescription, turn: u64, 
 /// Replaces `former` by a partition that is placed like that of any new table, and returns its id.
 fn replace(catalog: &mut Catalog, former: &PartitionDescription, avoid: &[NodeId]) -> PartitionId {
     catalog.placement.remove_partition(former.id);
-    ReplicaPlacer::of(catalog, avoid).add_partition(catalog, former.table, former.tokens, former.id.0);
+    ReplicaPlacer::of(catalog, avoid).add_partition(catalog, former.table, former.span, former.id.0);
     catalog.last_ids.partition
 }
 

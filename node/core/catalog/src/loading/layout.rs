@@ -49,7 +49,7 @@ pub(super) fn builders(partitions: &[Arc<PartitionDescription>], shared: &[Share
     let reread_permille = |builders: usize| -> u64 {
         let starts = (1..partitions.len()).filter(|next| builder(*next, builders) != builder(next - 1, builders));
         let cut = |token: u64| shared.iter().filter(move |one| one.first_token < token && token <= one.last_token);
-        starts.flat_map(|start| cut(partitions[start].tokens.first.0)).map(|one| u64::from(one.permille)).sum()
+        starts.flat_map(|start| cut(partitions[start].span.first.token().0)).map(|one| u64::from(one.permille)).sum()
     };
     let most = nodes.min(partitions.len());
     let builders = (2..=most).rfind(|builders| reread_permille(*builders) <= REREAD_PERMILLE_MAX).unwrap_or(1);

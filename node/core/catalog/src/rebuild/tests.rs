@@ -48,9 +48,9 @@ fn rebuild_is_refused_if_one_group_needs_the_node_or_it_is_the_only_one() {
 
 #[test]
 fn rebuild_is_refused_while_the_node_has_a_replica_that_is_only_planned() {
-    let (catalog, PartitionDescription { id: partition, epoch, members, tokens, .. }) = three_voters();
+    let (catalog, PartitionDescription { id: partition, epoch, members, span, .. }) = three_voters();
     let (keep, add) = (members[..2].to_vec(), vec![(NodeId(4), Role::Voter)]);
-    let split = ResizeChange::PlanSplit { partition, epoch, cut: Token(tokens.first.0 + 1) };
+    let split = ResizeChange::PlanSplit { partition, epoch, cut: Token(span.first.token().0 + 1).start() };
     let moved = MembershipProposal { partition, epoch, keep, add };
     for (id, plan) in [(4, Change::PlanMembers(moved)), (1, Change::Resize(split))] {
         let mut catalog = catalog.clone();

@@ -2,10 +2,10 @@
 
 use super::{ResizePlan, Resizes};
 use crate::{
-    Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, StreamLabel, TokenRange, step::done_if,
+    Catalog, CatalogRefusal, KeySpan, Member, Outcome, PartitionDescription, Role, StreamLabel, step::done_if,
 };
 use serde::{Deserialize, Serialize};
-use stator_item::{NodeId, PartitionId, TableId, Token};
+use stator_item::{KeyPosition, NodeId, PartitionId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The epoch of a new successor. Epoch 1 would make its nodes bootstrap the Raft group from an empty state.
@@ -20,14 +20,14 @@ pub enum ResizeChange {
         partition: PartitionId,
         /// The partition's epoch when the split was decided.
         epoch: u64,
-        /// The first token of the right successor.
-        cut: Token,
+        /// The first position of the right successor.
+        cut: KeyPosition,
     },
     /// Plans to merge two neighbouring partitions whose replicas are on the same nodes.
     PlanMerge {
-        /// The partition with the lower tokens.
+        /// The partition with the lower keys.
         left: PartitionId,
-        /// The partition with the higher tokens.
+        /// The partition with the higher keys.
         right: PartitionId,
     },
     /// Routes requests to the successors. Each of them must have committed an entry.
@@ -67,18 +67,17 @@ fn description(catalog: &Catalog, id: PartitionId) -> Result<Arc<PartitionDescri
     catalog.partition(id).cloned().ok_or_else(|| "it does not exist".to_owned())
 }
 
-fn plan_split(catalog: &mut Catalog, id: PartitionId, epoch: u64, cut: Token) -> Result<Outcome, String> {
+fn plan_split(catalog: &mut Catalog, id: PartitionId, epoch: u64, cut: KeyPosition) -> Result<Outcome, String> {
     Resizes(catalog).check_split(id)?;
     let source = description(catalog, id)?;
-    let TokenRange { first, last } = source.tokens;
     if source.epoch != epoch {
         return Err("its replicas changed after the split was decided; retry".to_owned());
     }
-    if cut <= first || cut > last {
-        return Err("the split point is outside its range".to_owned());
+    if !cut.is_token_start() && !Resizes(catalog).splits_by_sort_key(source.table) {
+        return Err("the split point is inside a partition key, whose items must stay in one partition".to_owned());
     }
-    let ranges = [TokenRange { first, last: Token(cut.0 - 1) }, TokenRange { first: cut, last }];
-    let successors = ranges.map(|tokens| new_successor(catalog, &source, tokens)).to_vec();
+    let ranges = source.span.split_at(cut).ok_or("the split point is outside its range")?;
+    let successors = ranges.map(|span| new_successor(catalog, &source, span)).to_vec();
     put_plan(catalog, ResizePlan { sources: vec![id], successors });
     Ok(Outcome::Done)
 }
@@ -92,13 +91,13 @@ fn plan_merge(catalog: &mut Catalog, left: PartitionId, right: PartitionId) -> R
     if roles(&left) != roles(&right) {
         return Err(format!("its replicas are not on the same nodes as those of partition {}", right.id));
     }
-    let successor = new_successor(catalog, &left, TokenRange { first: left.tokens.first, last: right.tokens.last });
+    let successor = new_successor(catalog, &left, KeySpan { first: left.span.first, last: right.span.last });
     put_plan(catalog, ResizePlan { sources: vec![left.id, right.id], successors: vec![successor] });
     Ok(Outcome::Done)
 }
 
 /// Assigns the ids of a successor and of its replicas, which are on the source's nodes.
-fn new_successor(catalog: &mut Catalog, source: &PartitionDescription, tokens: TokenRange) -> PartitionDescription {
+fn new_successor(catalog: &mut Catalog, source: &PartitionDescription, span: KeySpan) -> PartitionDescription {
     let ids = &mut catalog.last_ids;
     ids.partition.0 += 1;
     let mut members = source.members.clone();
@@ -106,7 +105,7 @@ fn new_successor(catalog: &mut Catalog, source: &PartitionDescription, tokens: T
         ids.replica.0 += 1;
         member.replica = ids.replica;
     }
-    PartitionDescription { id: ids.partition, table: source.table, tokens, epoch: SUCCESSOR_EPOCH, members }
+    PartitionDescription { id: ids.partition, table: source.table, span, epoch: SUCCESSOR_EPOCH, members }
 }
 
 fn put_plan(catalog: &mut Catalog, plan: ResizePlan) {
@@ -133,7 +132,7 @@ fn finish(catalog: &mut Catalog, plan: &ResizePlan) {
         let label = catalog.table_by_id(right.table).and_then(|table| table.stream()).map(|stream| stream.label);
         forget_shard_boundaries(catalog, right.table, label);
         if let Some(label) = label {
-            catalog.placement.resizes.shard_boundaries.insert_mut((right.table, label, right.tokens.first));
+            catalog.placement.resizes.shard_boundaries.insert_mut((right.table, label, right.span.first));
         }
     }
     for successor in plan.successors.iter().cloned().map(Arc::new) {
@@ -145,7 +144,8 @@ fn finish(catalog: &mut Catalog, plan: &ResizePlan) {
 /// Forgets the boundaries in the table's streams before `enabled`, or in all of them.
 fn forget_shard_boundaries(catalog: &mut Catalog, table: TableId, enabled: Option<StreamLabel>) {
     let boundaries = &mut catalog.placement.resizes.shard_boundaries;
-    let earlier = (table, StreamLabel(0), Token::MIN)..(table, enabled.unwrap_or(StreamLabel(u64::MAX)), Token::MIN);
+    let earlier =
+        (table, StreamLabel(0), KeyPosition::MIN)..(table, enabled.unwrap_or(StreamLabel(u64::MAX)), KeyPosition::MIN);
     for boundary in boundaries.range(earlier).copied().collect::<Vec<_>>() {
         boundaries.remove_mut(&boundary);
     }

@@ -25,7 +25,11 @@ fn routed(catalog: &Catalog, table: TableId) -> Vec<PartitionId> {
 }
 
 fn split(catalog: &Catalog, partition: PartitionId, cut: Token) -> Change {
-    Change::Resize(ResizeChange::PlanSplit { partition, epoch: catalog.partition(partition).unwrap().epoch, cut })
+    Change::Resize(ResizeChange::PlanSplit {
+        partition,
+        epoch: catalog.partition(partition).unwrap().epoch,
+        cut: cut.start(),
+    })
 }
 
 fn plan(catalog: &mut Catalog, change: Change) -> ResizePlan {
@@ -51,8 +55,8 @@ fn split_changes_the_routing_only_when_it_is_finished() {
     let plan = plan(&mut catalog, change);
     assert_eq!(routed(&catalog, table), [source]);
     assert_eq!(
-        Vec::from_iter(plan.successors.iter().map(|half| half.tokens)),
-        [0, 1].map(|half| TokenRange::slice(half, 2))
+        Vec::from_iter(plan.successors.iter().map(|half| half.span)),
+        [0, 1].map(|half| KeySpan::slice(half, 2))
     );
     let before = catalog.clone();
     done(&mut catalog, Change::Resize(ResizeChange::Finish { plan: plan.id() }));

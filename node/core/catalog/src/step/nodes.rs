@@ -2,7 +2,7 @@
 
 use crate::{
     Catalog, CatalogRefusal, ClusterIdentity, FIRST_NODE, FIRST_REPLICA, JOIN_TOKENS_MAX, JoinToken, JoinTokenHash,
-    Member, NODES_MAX, NodeDescription, NodeInfo, NodeState, Outcome, PartitionDescription, Role, Stamp, TokenRange,
+    KeySpan, Member, NODES_MAX, NodeDescription, NodeInfo, NodeState, Outcome, PartitionDescription, Role, Stamp,
     decommission,
 };
 use stator_item::{NodeId, PartitionId, TableId};
@@ -23,13 +23,8 @@ impl Catalog {
         self.last_ids.replica = FIRST_REPLICA;
         self.membership.nodes.insert(FIRST_NODE, joined(FIRST_NODE, node, at));
         let members = vec![Member { replica: FIRST_REPLICA, node: FIRST_NODE, role: Role::Voter }];
-        let catalog = PartitionDescription {
-            id: PartitionId::CATALOG,
-            table: TableId(0),
-            tokens: TokenRange::ALL,
-            epoch: 1,
-            members,
-        };
+        let catalog =
+            PartitionDescription { id: PartitionId::CATALOG, table: TableId(0), span: KeySpan::ALL, epoch: 1, members };
         self.placement.insert_partition(Arc::new(catalog));
         self.raise_format();
         Ok(Outcome::Node(FIRST_NODE))

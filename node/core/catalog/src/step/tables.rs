@@ -2,9 +2,9 @@
 
 use super::{capacity::Resource, global_indexes, global_tables, streams, table_update};
 use crate::{
-    AcceleratorView, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, LocalIndex,
-    LocalIndexSpec, ON_DEMAND_WARM, Outcome, Stamp, SystemTable, TABLES_BUSY_MAX, TABLES_MAX, TableDescription,
-    TableSpec, TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, TokenRange, placement,
+    AcceleratorView, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, KeySpan,
+    LocalIndex, LocalIndexSpec, ON_DEMAND_WARM, Outcome, Stamp, SystemTable, TABLES_BUSY_MAX, TABLES_MAX,
+    TableDescription, TableSpec, TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, placement,
     section::Event,
 };
 use stator_item::{IndexNumber, NodeId, TableId};
@@ -133,7 +133,7 @@ impl Catalog {
         let count =
             placement::partitions_of_new_table(warm, AcceleratorView(self).storage_nodes().count(), count_override);
         for number in 0..count {
-            placer.add_partition(self, table, TokenRange::slice(number, count), number);
+            placer.add_partition(self, table, KeySpan::slice(number, count), number);
         }
     }
 

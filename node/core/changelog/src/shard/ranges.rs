@@ -1,37 +1,37 @@
 //! The shards of merged partitions.
 //!
-//! A listed shard has only one parent, so two cannot merge. Instead, a merged partition's shard has a *range* of tokens
-//! for each parent. The Streams API lists each range as a shard, which has only the records of its tokens. Stator's own
+//! A listed shard has only one parent, so two cannot merge. Instead, a merged partition's shard has a *range* of keys
+//! for each parent. The Streams API lists each range as a shard, which has only the records of its keys. Stator's own
 //! consumers wait for all predecessors of a partition, and so read the whole shard.
 
 use super::{Shard, ShardId};
 use crate::SequenceNumber;
 use serde::{Deserialize, Serialize};
-use stator_item::Token;
+use stator_item::KeyPosition;
 use std::ops::RangeInclusive;
 
 /// The part of a shard that continues one listed shard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShardRange {
-    /// The tokens of its records.
-    pub tokens: RangeInclusive<Token>,
-    /// The listed shard that has the earlier records of these tokens.
+    /// The keys of its records.
+    pub span: RangeInclusive<KeyPosition>,
+    /// The listed shard that has the earlier records of these keys.
     pub parent: ShardId,
 }
 
 impl Shard {
-    /// Returns the open shard that continues the given tokens of each parent. Its id has `tail`, and a time of at least
+    /// Returns the open shard that continues the given keys of each parent. Its id has `tail`, and a time of at least
     /// `now_ms`. Returns `None` without a parent.
     pub fn child(
-        parents: &[(&Shard, RangeInclusive<Token>)],
+        parents: &[(&Shard, RangeInclusive<KeyPosition>)],
         (now_ms, tail): (u64, u32),
         starting: SequenceNumber,
     ) -> Option<Shard> {
         let mut ranges = Vec::new();
         for (parent, inherited) in parents {
-            for (id, tokens) in parent.listed_ranges() {
-                let tokens = *tokens.start().max(inherited.start())..=*tokens.end().min(inherited.end());
-                ranges.extend((!tokens.is_empty()).then_some(ShardRange { tokens, parent: id }));
+            for (id, span) in parent.listed_ranges() {
+                let span = *span.start().max(inherited.start())..=*span.end().min(inherited.end());
+                ranges.extend((!span.is_empty()).then_some(ShardRange { span, parent: id }));
             }
         }
         let parent = if ranges.len() == 1 { ranges.remove(0).parent } else { parents.first()?.0.id };
@@ -40,15 +40,15 @@ impl Shard {
         Some(Shard { id, parent: Some(parent), starting, closed: None, ranges })
     }
 
-    /// Returns the id and the tokens of each listed shard. The ids of ranges come just before the shard's own, so that
+    /// Returns the id and the keys of each listed shard. The ids of ranges come just before the shard's own, so that
     /// a listing that has stopped among them resumes at this shard.
-    fn listed_ranges(&self) -> Vec<(ShardId, RangeInclusive<Token>)> {
+    fn listed_ranges(&self) -> Vec<(ShardId, RangeInclusive<KeyPosition>)> {
         if self.ranges.is_empty() {
-            return vec![(self.id, Token::MIN..=Token::MAX)];
+            return vec![(self.id, KeyPosition::MIN..=KeyPosition::MAX)];
         }
         let times = self.id.created_ms.saturating_sub(self.ranges.len() as u64)..;
         let ids = times.map(|created_ms| ShardId { created_ms, ..self.id });
-        self.ranges.iter().zip(ids).map(|(range, id)| (id, range.tokens.clone())).collect()
+        self.ranges.iter().zip(ids).map(|(range, id)| (id, range.span.clone())).collect()
     }
 
     /// Returns the shards that the Streams API lists for this one, sorted by id.
@@ -58,22 +58,23 @@ impl Shard {
         listed.map(|((id, _), parent)| Shard { id, parent, ranges: Vec::new(), ..*self }).collect()
     }
 
-    /// Returns the tokens whose records a reader of `id` gets, or `None` unless it names this shard or a range of it.
-    pub fn tokens_of(&self, id: ShardId) -> Option<RangeInclusive<Token>> {
+    /// Returns the keys whose records a reader of `id` gets, or `None` unless it names this shard or a range of it.
+    pub fn span_of(&self, id: ShardId) -> Option<RangeInclusive<KeyPosition>> {
         if id == self.id {
-            return Some(Token::MIN..=Token::MAX);
+            return Some(KeyPosition::MIN..=KeyPosition::MAX);
         }
-        self.listed_ranges().into_iter().find(|(listed, _)| *listed == id).map(|(_, tokens)| tokens)
+        self.listed_ranges().into_iter().find(|(listed, _)| *listed == id).map(|(_, span)| span)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stator_item::Token;
 
     fn child(parents: &[(&Shard, RangeInclusive<u64>)], tail: u32) -> Shard {
-        let tokens = |range: &RangeInclusive<u64>| Token(*range.start())..=Token(*range.end());
-        let parents: Vec<_> = parents.iter().map(|(parent, range)| (*parent, tokens(range))).collect();
+        let span = |range: &RangeInclusive<u64>| Token(*range.start()).start()..=Token(*range.end()).end();
+        let parents: Vec<_> = parents.iter().map(|(parent, range)| (*parent, span(range))).collect();
         Shard::child(&parents, (0, tail), SequenceNumber(1)).unwrap()
     }
 
@@ -98,7 +99,7 @@ mod tests {
         let rolled = child(&[(&merged, 0..=19)], 4);
         assert_eq!(parents(&rolled), ids(&merged));
         let second = rolled.listed()[1].id;
-        assert_eq!((rolled.tokens_of(second), merged.tokens_of(second)), (Some(Token(10)..=Token(19)), None));
+        assert_eq!((rolled.span_of(second), merged.span_of(second)), (Some(Token(10).start()..=Token(19).end()), None));
 
         assert_eq!(parents(&child(&[(&rolled, 0..=14)], 5)), ids(&rolled));
         let last = child(&[(&rolled, 15..=19)], 6);

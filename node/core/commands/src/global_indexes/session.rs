@@ -13,7 +13,7 @@
 //! at the saved cursor.
 
 use crate::global_indexes::{Backfill, Delivery, Feed, FeedStatus, MoveFeed, Positions, ReadFeed};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_changelog::SequenceNumber;
 use stator_item::{PartitionId, TableId, key};
 use stator_mutants::{Mutant, is};
@@ -24,8 +24,8 @@ use std::collections::BTreeMap;
 pub struct Receiver {
     /// The index partition's id.
     pub partition: PartitionId,
-    /// The range of index key hashes that the index partition owns.
-    pub tokens: TokenRange,
+    /// The keys that the index partition owns.
+    pub span: KeySpan,
 }
 
 /// An error that stops the delivery of changes to a global index. Delivery must restart from the saved change log
@@ -56,7 +56,7 @@ struct Batch {
 
 #[derive(Clone, Copy, Debug)]
 struct SentDelivery {
-    tokens: TokenRange,
+    span: KeySpan,
     has_page: bool,
 }
 
@@ -64,7 +64,7 @@ struct SentDelivery {
 #[derive(Clone, Debug)]
 pub struct Session {
     index: TableId,
-    source: TokenRange,
+    source: KeySpan,
     /// The change log position and the backfill progress that are saved in the table partition's state.
     saved: (SequenceNumber, Backfill),
     /// The change record up to which every index partition has received the changes that belong to it.
@@ -78,12 +78,12 @@ pub struct Session {
     batch: Option<Batch>,
     has_finished_batch: bool,
     /// The ranges of the index that get no more deliveries. Empty unless the session is a [bypass](Session::bypass).
-    skipped: Vec<TokenRange>,
+    skipped: Vec<KeySpan>,
 }
 
 impl Session {
     /// Starts delivering changes from the change log position and backfill progress that the table partition has saved.
-    pub fn new(source: TokenRange, status: FeedStatus) -> Session {
+    pub fn new(source: KeySpan, status: FeedStatus) -> Session {
         let FeedStatus { index, cursor, backfill } = status;
         Session {
             index,
@@ -125,15 +125,15 @@ impl Session {
     pub fn deliver(&mut self, feed: Feed, receivers: &[Receiver]) -> Result<Vec<(Receiver, Delivery)>, SessionError> {
         debug_assert_eq!(feed.after, self.position, "the feed must start at the session's position");
         debug_assert!(!self.is_waiting(), "only one batch may be in flight at a time");
-        if receivers.windows(2).any(|pair| pair[0].tokens.last >= pair[1].tokens.first) {
+        if receivers.windows(2).any(|pair| pair[0].span.last >= pair[1].span.first) {
             return Err(SessionError::Overlap);
         }
         let Feed { start_sequence, delivered, up_to, changes, last_change, page, .. } = feed;
-        let empty = |Receiver { tokens, .. }: Receiver| Delivery {
+        let empty = |Receiver { span, .. }: Receiver| Delivery {
             index: self.index,
             source: self.source,
             start_sequence,
-            after: delivered.highest(tokens).max(self.unsaved.highest(tokens)).max(start_sequence),
+            after: delivered.highest(span).max(self.unsaved.highest(span)).max(start_sequence),
             up_to,
             changes: Vec::new(),
             page: Vec::new(),
@@ -142,23 +142,23 @@ impl Session {
         if !self.has_finished_batch {
             // Each index partition gets one delivery from a successor even if no change concerns it. That shows
             // `stator check` that a replica of the index has all changes of the predecessors.
-            let is_new = |at: &usize| delivered.lowest(receivers[*at].tokens) < start_sequence;
+            let is_new = |at: &usize| delivered.lowest(receivers[*at].span) < start_sequence;
             deliveries.extend((0..receivers.len()).filter(is_new).map(|at| (at, empty(receivers[at]))));
         }
         let (page, backfill) = page.unzip();
         let of_page = page.into_iter().flatten().map(|row| (row, true));
         for (row, of_page) in changes.into_iter().map(|row| (row, false)).chain(of_page) {
-            let (_, token) = key::row_key_token(&row.key).map_err(|_| SessionError::NoReceiver)?;
-            let at = receivers.partition_point(|receiver| receiver.tokens.last < token);
+            let (_, position) = key::row_key_position(&row.key).map_err(|_| SessionError::NoReceiver)?;
+            let at = receivers.partition_point(|receiver| receiver.span.last < position);
             let receiver =
-                receivers.get(at).filter(|one| one.tokens.contains(token)).ok_or(SessionError::NoReceiver)?;
+                receivers.get(at).filter(|one| one.span.contains(position)).ok_or(SessionError::NoReceiver)?;
             let delivery = deliveries.entry(at).or_insert_with(|| empty(*receiver));
             if of_page { &mut delivery.page } else { &mut delivery.changes }.push(row);
         }
         let deliveries = deliveries.into_iter().map(|(at, delivery)| (receivers[at], delivery));
-        let deliveries: Vec<_> = deliveries.filter(|(receiver, _)| !self.skips(receiver.tokens)).collect();
+        let deliveries: Vec<_> = deliveries.filter(|(receiver, _)| !self.skips(receiver.span)).collect();
         let sent = |(receiver, delivery): &(Receiver, Delivery)| {
-            (receiver.partition, SentDelivery { tokens: receiver.tokens, has_page: !delivery.page.is_empty() })
+            (receiver.partition, SentDelivery { span: receiver.span, has_page: !delivery.page.is_empty() })
         };
         let page = backfill.map(|backfill| (backfill, last_change));
         self.batch = Some(Batch { up_to, page, waiting: deliveries.iter().map(sent).collect() });
@@ -168,10 +168,10 @@ impl Session {
 
     /// Returns whether an index partition that has rows in this batch is skipped. If a merge has added tokens to a
     /// skipped range, they miss this batch, and so are skipped from now on.
-    fn skips(&mut self, tokens: TokenRange) -> bool {
-        let is_skipped = self.skipped.iter().any(|skipped| skipped.intersection(&tokens).is_some());
-        if is_skipped && !self.skipped.contains(&tokens) {
-            self.skipped.push(tokens);
+    fn skips(&mut self, span: KeySpan) -> bool {
+        let is_skipped = self.skipped.iter().any(|skipped| skipped.intersection(&span).is_some());
+        if is_skipped && !self.skipped.contains(&span) {
+            self.skipped.push(span);
         }
         is_skipped
     }
@@ -182,14 +182,14 @@ impl Session {
     /// Returns `None` if no batch is in flight, or during a backfill, when nobody can read the index.
     pub fn bypass(&self) -> Option<Session> {
         let batch = self.batch.as_ref().filter(|_| self.backfill == Backfill::Done)?;
-        let skipped = self.skipped.iter().copied().chain(batch.waiting.values().map(|sent| sent.tokens)).collect();
+        let skipped = self.skipped.iter().copied().chain(batch.waiting.values().map(|sent| sent.span)).collect();
         Some(Session { position: batch.up_to, batch: None, has_finished_batch: true, skipped, ..self.clone() })
     }
 
     /// Returns whether the session skips all of these index partitions.
     pub fn skips_all(&self, receivers: &[Receiver]) -> bool {
-        let is_skipped = |tokens| self.skipped.iter().any(|skipped| skipped.intersection(tokens).is_some());
-        receivers.iter().all(|receiver| is_skipped(&receiver.tokens))
+        let is_skipped = |span| self.skipped.iter().any(|skipped| skipped.intersection(span).is_some());
+        receivers.iter().all(|receiver| is_skipped(&receiver.span))
     }
 
     /// Gives up the batch in flight, so that it is read and divided again.
@@ -210,7 +210,7 @@ impl Session {
             batch.page = None;
         }
         batch.waiting.remove(&receiver);
-        self.unsaved.raise(sent.tokens, batch.up_to);
+        self.unsaved.raise(sent.span, batch.up_to);
         self.finish_batch();
         Ok(())
     }

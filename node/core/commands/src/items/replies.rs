@@ -4,7 +4,7 @@ use crate::items::{Position, projected};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_expression::Projection;
-use stator_item::{IndexNumber, TableId};
+use stator_item::{IndexNumber, KeyPosition, TableId};
 use stator_rows::ReadError;
 
 impl GetReply {
@@ -76,6 +76,8 @@ pub struct PageReply {
     /// The position of the last evaluated item if the page reached a limit. `None` if this partition's part of the
     /// range is exhausted.
     pub stopped: Option<Position>,
+    /// The position at which a Query continues, if it has reached no limit and its keys go on beyond this partition.
+    pub rest: Option<Box<KeyPosition>>,
 }
 
 /// The number and total size of a partition's items, or of its entries in one local index.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::anti_entropy::Resolution;
 use stator_item::{
-    Bounds, IndexNumber, Item, Key, KeyPart, TableId, Timestamp, Token, Value,
+    Bounds, IndexNumber, Item, Key, KeyPart, KeyPosition, TableId, Timestamp, Value,
     key::{self, TOKEN_PREFIX_BYTES},
     row,
 };
@@ -33,11 +33,9 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// Returns the partition key hash (token) at which the range begins.
-    pub fn first_token(&self) -> Token {
-        let mut token = [0; 8];
-        token.iter_mut().zip(&self.start).for_each(|(to, from)| *to = *from);
-        Token(u64::from_be_bytes(token))
+    /// Returns the position at which the range begins.
+    pub fn first_position(&self) -> KeyPosition {
+        KeyPosition::from_bytes(&self.start)
     }
 
     /// Moves the end of the range to `end`, if `end` is earlier than the current end.

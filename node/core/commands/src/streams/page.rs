@@ -4,7 +4,7 @@ use super::{RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardRecords, StreamRecor
 use bytes::Bytes;
 use stator_catalog::{KeySchema, StreamView};
 use stator_changelog::{ChangeRecord, SequenceNumber};
-use stator_item::{Item, KeyPart, RowError, Token, row, size};
+use stator_item::{Item, KeyPart, KeyPosition, RowError, row, size};
 use stator_rows::ReadError;
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -16,7 +16,7 @@ const SCANNED_BYTES_MAX: usize = 8 << 20;
 pub struct PageBuilder<'a> {
     key: &'a KeySchema,
     view: StreamView,
-    tokens: Option<RangeInclusive<Token>>,
+    span: Option<RangeInclusive<KeyPosition>>,
     records_max: usize,
     records: Vec<StreamRecord>,
     next: SequenceNumber,
@@ -26,18 +26,18 @@ pub struct PageBuilder<'a> {
 
 impl<'a> PageBuilder<'a> {
     /// Starts the page of `read`, in a stream with the type `view` on a table with the key schema `key`. With
-    /// `tokens`, it leaves out the records of all others.
+    /// `span`, it leaves out the records of all other keys.
     pub fn new(
         read: &ReadShard,
         key: &'a KeySchema,
         view: StreamView,
-        tokens: Option<RangeInclusive<Token>>,
+        span: Option<RangeInclusive<KeyPosition>>,
     ) -> PageBuilder<'a> {
         let records_max = read.records_max.clamp(1, RECORDS_MAX) as usize;
         PageBuilder {
             key,
             view,
-            tokens,
+            span,
             records_max,
             records: Vec::new(),
             next: read.from,
@@ -67,9 +67,12 @@ impl<'a> PageBuilder<'a> {
 
     fn leaves_out(&self, record: &ChangeRecord) -> Result<bool, RowError> {
         let image = record.new_image.as_ref().or(record.old_image.as_ref());
-        let Some((tokens, image)) = self.tokens.as_ref().zip(image) else { return Ok(false) };
-        let hash = row::get_item_attribute(image, &self.key.hash.name)?;
-        Ok(hash.as_ref().and_then(KeyPart::from_value).is_some_and(|hash| !tokens.contains(&Token::of(&hash))))
+        let Some((span, image)) = self.span.as_ref().zip(image) else { return Ok(false) };
+        let mut parts = Vec::with_capacity(2);
+        for attribute in [&self.key.hash].into_iter().chain(&self.key.range) {
+            parts.extend(row::get_item_attribute(image, &attribute.name)?.as_ref().and_then(KeyPart::from_value));
+        }
+        Ok(parts.split_at_checked(1).is_some_and(|(hash, range)| !span.contains(&KeyPosition::of(hash, range))))
     }
 
     /// Returns the page. `ending` is the shard's last record if the shard is closed.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
 use stator_expression::{Condition, Path, Test, Update};
 use stator_item::{
-    Key, Timestamp, Token,
+    Key, KeyPosition, Timestamp,
     size::{ITEM_BYTES_MAX, item_size_encoded, key_size},
 };
 
@@ -99,7 +99,7 @@ impl TransactionWrite {
 /// A transaction's write together with the location of its item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LocatedWrite {
-    /// The item's table and partition key hash, used for routing.
+    /// The item's table and position, used for routing.
     pub location: ItemLocation,
     /// The action to perform on the item.
     pub write: TransactionWrite,
@@ -123,7 +123,7 @@ impl LocatedWrite {
 /// A transaction's read together with the location of its item.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LocatedGet {
-    /// The item's table and partition key hash, used for routing.
+    /// The item's table and position, used for routing.
     pub location: ItemLocation,
     /// The key and projection of the read.
     pub get: Get,
@@ -177,6 +177,7 @@ pub struct Prepare {
 
 /// The outcome, commit or abort, that a node proposes for a transaction.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "nearly all verdicts are commits")]
 pub enum Verdict {
     /// Commits the transaction. Only the coordinator proposes this, after all participants have prepared.
     Commit {
@@ -186,8 +187,8 @@ pub enum Verdict {
         participants: Vec<ItemLocation>,
         /// The request token to record with the commit, if any.
         request: Option<RequestToken>,
-        /// The partition key hash of the transaction's first item, under which the request token is recorded.
-        home: Token,
+        /// The position of the transaction's first item, under which the request token is recorded.
+        home: KeyPosition,
     },
     /// Aborts the transaction. Any node may propose this.
     Abort,

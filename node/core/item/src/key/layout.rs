@@ -5,7 +5,7 @@
 //! contiguous and sorted, and a sort key condition is a range of row keys. Range starts are inclusive and ends are
 //! exclusive. A missing end means that the range is unbounded.
 
-use super::{Key, KeyError, KeyPart, KeyType, Token};
+use super::{Key, KeyError, KeyPart, KeyPosition, KeyType, Token};
 use crate::id::{IndexNumber, TableId};
 
 /// A range of row keys: an inclusive start and an exclusive end. An end of `None` means unbounded.
@@ -59,12 +59,13 @@ pub fn compound_hash_prefix(table: TableId, hash: &[KeyPart]) -> Vec<u8> {
     out
 }
 
-/// Reads the table ID and the partition key hash (token) from a row key, without verifying the hash.
-pub fn row_key_token(row_key: &[u8]) -> Result<(TableId, Token), KeyError> {
+/// Reads the table ID and the position from a row key, without verifying the token.
+pub fn row_key_position(row_key: &[u8]) -> Result<(TableId, KeyPosition), KeyError> {
     let mut rest = row_key;
     let table = TableId(u64::from_be_bytes(take(&mut rest)?));
     let _: [u8; 2] = take(&mut rest)?;
-    Ok((table, Token(u64::from_be_bytes(take(&mut rest)?))))
+    let token = Token(u64::from_be_bytes(take(&mut rest)?));
+    Ok((table, KeyPosition::new(token, rest)))
 }
 
 /// Reads the index number from a row key. Returns `None` if the key is too short.
@@ -100,6 +101,17 @@ pub fn token_bounds(table: TableId, index: IndexNumber, first: Token, last: Toke
     write_prefix(table, index, first, &mut start);
     write_prefix(table, index, last, &mut end);
     (start, prefix_end(&end))
+}
+
+/// Returns the key range of the rows with positions from `first` to `last`, both inclusive.
+pub fn position_bounds(table: TableId, index: IndexNumber, first: &KeyPosition, last: &KeyPosition) -> Bounds {
+    let prefix = |position: &KeyPosition, key: &[u8]| {
+        let mut out = Vec::with_capacity(TOKEN_PREFIX_BYTES + key.len());
+        write_prefix(table, index, position.token(), &mut out);
+        out.extend_from_slice(key);
+        out
+    };
+    (prefix(first, first.key()), prefix_end(&prefix(last, last.key_as_last())))
 }
 
 /// Returns the key range of one item collection.

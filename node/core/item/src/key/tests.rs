@@ -157,7 +157,8 @@ proptest! {
         rest in arbitrary::key_part(),
     ) {
         let row_key = compound_row_key(TABLE, &hash, &[&rest]);
-        prop_assert_eq!(row_key_token(&row_key), Ok((TABLE, Token::of_all(&hash))));
+        let (table, position) = row_key_position(&row_key).unwrap();
+        prop_assert_eq!((table, position.token()), (TABLE, Token::of_all(&hash)));
         prop_assert_eq!(row_key, [compound_hash_prefix(TABLE, &hash), encoded(&rest)].concat());
     }
 }

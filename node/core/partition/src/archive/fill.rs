@@ -82,7 +82,7 @@ fn fill(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, fill: &Fill) -> Resu
     let (mut effects, options) = (Effects::default(), &WriteOptions::default());
     let mut effects_bytes = 0;
     for (key, item) in &fill.items {
-        let table = reader.table_for(key.token())?;
+        let table = reader.table_for(key.position())?;
         let row_key = item_row_key(table, key);
         let (replaced, old) = write::old_image(reader, &row_key)?;
         let new = Image::of_encoded(item.clone()).map_err(|error| Refusal::Invalid(error.to_string()))?;

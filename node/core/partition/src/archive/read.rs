@@ -34,8 +34,8 @@ impl Read for ReadBaseSnapshot {
             Ok(table) => table,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let tokens = state.progress.tokens;
-        let (first, end) = key::token_bounds(table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
+        let span = state.progress.span;
+        let (first, end) = span.bounds(table.id, IndexNumber::ITEMS);
         let start = key::successor(&[&first[..BEFORE_TOKEN_BYTES], &self.after[..]].concat()).max(first);
         let mut page = BaseSnapshotPage {
             rows: Vec::new(),
@@ -135,7 +135,7 @@ impl Read for DescribeArchiveLog {
             items: state.counts().first().map_or(0, |count| count.items),
             are_indexes_caught_up: !crate::parts::Part::has_pending_work(&state.parts.feeds, state.last_change()),
         };
-        let successors = resize::successors(state).iter().map(|one| (one.id, one.tokens)).collect();
+        let successors = resize::successors(state).iter().map(|one| (one.id, one.span)).collect();
         let (last_change, barrier_ms) = (state.last_change(), state.parts.archive.barrier_ms);
         let has_intents =
             state.unfinished_transactions().any(|one| matches!(one, UnfinishedTransaction::Intent { .. }));

@@ -85,7 +85,7 @@ fn only_already_prepared_transactions_can_commit_with_a_timestamp_before_a_backu
     leader.write(&keep(1, &[1])).unwrap();
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let (home, writes) = (
-        ItemLocation { table: leader.replica.state.table(), token: Token::MIN },
+        ItemLocation { table: leader.replica.state.table(), position: Token::MIN.start() },
         vec![TransactionWrite::Put(put("put a=1"))],
     );
     leader.write(&Prepare { transaction, home, writes, request: None }.into()).unwrap();

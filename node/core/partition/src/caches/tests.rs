@@ -1,7 +1,7 @@
 //! Tests of which writes invalidate caches, and which Raft entry a cache load reports.
 
 use crate::testing::{Leader, TABLE, command, features::*, page, show_item, table};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_commands::{
     Ask, Command, Reply,
     caches::LoadReply,
@@ -46,7 +46,7 @@ fn transaction_invalidates_cached_items_both_at_prepare_and_at_commit() {
     let mut leader = Leader::of(table(false, false));
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let Command::Put(put) = command("put a=1 n=5") else { panic!("expected a put") };
-    let home = ItemLocation { table: TABLE, token: Token(5) };
+    let home = ItemLocation { table: TABLE, position: Token(5).start() };
     let prepare = Prepare { transaction, home, writes: vec![TransactionWrite::Put(put)], request: None };
     assert_eq!(invalidated_keys(&mut leader, &Command::Prepare(Box::new(prepare))), [row_key(1)]);
     let loaded = load(&leader, command("get a=1"));
@@ -65,7 +65,7 @@ fn read_for_a_cache_reports_the_last_applied_raft_entry() {
     let Reply::Get(GetReply { item: Some(item), .. }) = loaded.reply else { panic!("{:?}", loaded.reply) };
     assert_eq!(show_item(&item), "n=5");
     leader.write(&command("put a=2 n=6")).expect("the put should succeed");
-    let loaded = load(&leader, Command::Page(page(0, PageRange::Tokens(TokenRange::ALL))));
+    let loaded = load(&leader, Command::Page(page(0, PageRange::Span(KeySpan::ALL.into()))));
     assert!(loaded.entry > before);
     assert!(matches!(&loaded.reply, Reply::Page(page) if page.count == 2), "{:?}", loaded.reply);
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::testing::{Leader, TABLE, command, features::key_of, page, table};
 use stator_capacity::insights::AccessedKey;
-use stator_catalog::{CapacityKind, TokenRange};
+use stator_catalog::{CapacityKind, KeySpan};
 use stator_changelog::{ChangedBy, decode_record};
 use stator_commands::{
     AdvanceLowWaterMark, Ask, Close, GetLatestStartTs,
@@ -31,7 +31,7 @@ fn write(line: &str) -> TransactionWrite {
 
 /// Wraps the writes in a single-partition transaction, and in the `Prepare` of a multi-partition transaction.
 fn transactions(writes: Vec<TransactionWrite>, request: Option<RequestToken>) -> [Command; 2] {
-    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, token: Token::MIN });
+    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, position: Token::MIN.start() });
     let one = TransactOne { writes: writes.clone(), request: request.clone(), others: None };
     [one.into(), Prepare { transaction, home, writes, request }.into()]
 }
@@ -133,7 +133,7 @@ fn read_commands_declare_their_keys_and_whether_they_need_the_leader_or_use_capa
         (get.clone().into(), false, true, vec![accessed_key("a=1 r=2")]),
         (query.clone().into(), false, true, vec![accessed_key("a=1")]),
         (compound.into(), false, true, vec![parts]),
-        (page(0, PageRange::Tokens(TokenRange::ALL)).into(), false, true, vec![]),
+        (page(0, PageRange::Span(KeySpan::ALL.into())).into(), false, true, vec![]),
         (Count.into(), false, false, vec![]),
         (Load::Item(get.clone()).into(), true, true, vec![accessed_key("a=1 r=2")]),
         (Load::Page(query.into()).into(), true, true, vec![accessed_key("a=1")]),
@@ -161,7 +161,7 @@ fn wrapping_a_scan_in_another_command_does_not_change_the_size_of_its_expression
     let (names, values) = (std::collections::BTreeMap::new(), stator_item::Item::new());
     let placeholders = stator_expression::Placeholders::new(&names, &values);
     let projection = Some(Projection::parse("a, b", &placeholders).expect("the projection should be valid"));
-    let scan = Command::from(Page { projection, ..page(0, PageRange::Tokens(TokenRange::ALL)) });
+    let scan = Command::from(Page { projection, ..page(0, PageRange::Span(KeySpan::ALL.into())) });
     let bytes = scan.expression_bytes();
     assert!(bytes > 0);
     assert_eq!(scan.clone().into_admitted_page(0).expression_bytes(), bytes);

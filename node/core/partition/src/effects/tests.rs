@@ -25,7 +25,7 @@ fn large() -> Bytes {
 fn large_effects() -> Vec<Effects> {
     let rows = vec![RowWrite { key: large(), value: Some(large()) }];
     let dedup_record = DedupRecord { id: CommandId(1), start_ts: Timestamp::MIN, outcome: large() };
-    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, token: Token::MAX });
+    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, position: Token::MAX.start() });
     let key = Key { hash: KeyPart::String("a".to_owned()), range: None };
     let intent =
         Intent { transaction, home, key, change: IntendedChange::Put(large()), request: None, by: ChangedBy::Client };

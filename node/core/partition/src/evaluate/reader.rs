@@ -6,7 +6,7 @@ use crate::{parts::PartsInFlight, state::PartitionState};
 use bytes::Bytes;
 use stator_catalog::TableDescription;
 use stator_commands::{CommandId, EntryNumber, Refusal, Reply, codec::decode_outcome};
-use stator_item::{Timestamp, Token};
+use stator_item::{KeyPosition, Timestamp};
 use stator_rows::{ReadError, RowWrite};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -117,16 +117,16 @@ impl<'a> EvalReader<'a> {
         }
     }
 
-    /// Returns the table description, or a refusal if items with this partition key hash cannot be written to this
+    /// Returns the table description, or a refusal if items at this position cannot be written to this
     /// partition.
-    pub fn table_for(&mut self, token: Token) -> Result<&'a TableDescription, Refusal> {
+    pub fn table_for(&mut self, position: KeyPosition) -> Result<&'a TableDescription, Refusal> {
         if self.is_closed() {
             return Err(Refusal::NoSuchTable);
         }
         if self.base.state.global_index().is_some() {
             return Err(Refusal::Invalid("items cannot be written directly to an index".to_owned()));
         }
-        if !self.base.state.tokens().contains(token) {
+        if !self.base.state.span().contains(position) {
             return Err(Refusal::StaleEpoch { current: self.base.state.epoch() });
         }
         let table = self.description().ok_or_else(|| Refusal::Unavailable("the table is being created".to_owned()))?;

@@ -216,7 +216,7 @@ fn key_of_another_partition_is_rejected_with_a_stale_routing_error() {
     let mut leader = Leader::of(table(false, false));
     let Command::Put(put) = command("put a=1") else { panic!("expected a put") };
     let token = put.key.token();
-    leader.replica.state.progress.tokens.last = stator_item::Token(token.0 - 1);
+    leader.replica.state.progress.span.last = stator_item::Token(token.0 - 1).end();
     assert_eq!(leader.write(&Command::Put(put)), Err(Refusal::StaleEpoch { current: 1 }));
     assert_eq!(leader.read(&command("get a=1")), Err(Refusal::StaleEpoch { current: 1 }));
 }

@@ -125,8 +125,8 @@ fn find_expired_item(
 ) -> Result<Option<ExpiredItem>, ReadError> {
     let Some((_, row_key)) = item_of(due) else { return Ok(None) };
     let Some(key) = key_of_row(table, &row_key) else { return Ok(None) };
-    let is_here =
-        key::row_key_token(&row_key).is_ok_and(|(of, token)| of == table.id && reader.state().tokens().contains(token));
+    let is_here = key::row_key_position(&row_key)
+        .is_ok_and(|(of, position)| of == table.id && reader.state().span().contains(position));
     // Skip an item that a transaction has locked with an intent. Its row stays in the TTL index, so the deletion is
     // tried again later.
     if !is_here || reader.intent(&row_key).is_some() {
@@ -157,13 +157,14 @@ fn index(
         // which restarts the backfill.
         return Ok((None, ctx.timestamp, Ok(Reply::Done)));
     }
-    let tokens = reader.state().tokens();
+    let span = reader.state().span();
     let mut effects = Effects::default();
     for row_key in &page.row_keys {
-        let is_here = key::row_key_token(row_key).is_ok_and(|(of, token)| of == table.id && tokens.contains(token));
+        let is_here =
+            key::row_key_position(row_key).is_ok_and(|(of, position)| of == table.id && span.contains(position));
         let Some(stored) = (if is_here { reader.row(row_key)? } else { None }) else { continue };
         let encoded = row::split_row(&stored)?.encoded_item;
-        effects.rows.extend(row_of(&page.attribute, tokens.first, row_key, encoded)?);
+        effects.rows.extend(row_of(&page.attribute, &span, row_key, encoded)?);
     }
     let (attribute, backfill) = (page.attribute.clone(), page.backfill.clone());
     effects.parts.push(PartChange::Expiries(ExpiryIndex { attribute, backfill }));

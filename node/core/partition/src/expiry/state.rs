@@ -17,7 +17,7 @@ use stator_commands::{
     global_indexes::Backfill,
 };
 use stator_format::first_version;
-use stator_item::{IndexNumber, Token};
+use stator_item::{IndexNumber, KeyPosition};
 use stator_rows::{
     ReadError, ReadRows,
     expiry::{bounds, is_slice_start},
@@ -69,10 +69,10 @@ impl Expiries {
         self.0.as_deref()
     }
 
-    /// Returns the state of a successor of a split or merge at the token `boundary`. The expiry index is kept, with
+    /// Returns the state of a successor of a split or merge at `boundary`. The expiry index is kept, with
     /// the progress `backfill`, only if the boundary is the start of a slice. Inside a slice, the rows of the right
     /// side change their keys, so `retire` deletes the index and the backfill starts again.
-    fn successor(&self, boundary: Token, backfill: impl FnOnce(&Backfill) -> Backfill) -> Expiries {
+    fn successor(&self, boundary: KeyPosition, backfill: impl FnOnce(&Backfill) -> Backfill) -> Expiries {
         Expiries(self.expiry_index().map(|index| {
             let backfill =
                 if is_slice_start(boundary) { backfill(&index.backfill) } else { Backfill::UpTo(Bytes::new()) };
@@ -121,7 +121,7 @@ impl Part for Expiries {
             return;
         }
         if self.0.is_some() {
-            at.delete_items(bounds(at.progress.table, at.progress.tokens));
+            at.delete_items(bounds(at.progress.table, at.progress.span));
             self.close(at);
         }
         if let Some(attribute) = attribute {
@@ -142,15 +142,15 @@ impl Part for Expiries {
 
     fn split(&self, at: &Split) -> (Expiries, Expiries) {
         (
-            self.successor(at.token, |backfill| backfill.split(at.token).0),
-            self.successor(at.token, |backfill| backfill.split(at.token).1),
+            self.successor(at.position, |backfill| backfill.split(at.position).0),
+            self.successor(at.position, |backfill| backfill.split(at.position).1),
         )
     }
 
     /// Both sources have the same attribute, because the table's description does not change during a merge.
     fn merge(left: &Expiries, right: &Expiries, at: &Merge) -> Expiries {
         let of_right = right.expiry_index().map_or(Backfill::UpTo(Bytes::new()), |index| index.backfill.clone());
-        left.successor(at.right.tokens.first, |of_left| Backfill::merge(of_left, &of_right))
+        left.successor(at.right.span.first, |of_left| Backfill::merge(of_left, &of_right))
     }
 
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
@@ -160,14 +160,14 @@ impl Part for Expiries {
     }
 
     fn retire(&mut self, at: &mut ApplyContext<'_>, successors: &[PartitionDescription]) {
-        let tokens = at.progress.tokens;
+        let span = at.progress.span;
         let boundary = match successors {
-            [_, right] => right.tokens.first,
-            [merged] if merged.tokens.last > tokens.last => Token(tokens.last.0 + 1),
-            _ => tokens.first,
+            [_, right] => right.span.first,
+            [merged] if merged.span.last > span.last => span.last.next().unwrap_or(span.last),
+            _ => span.first,
         };
         if self.0.is_some() && !is_slice_start(boundary) {
-            at.delete_items(bounds(at.progress.table, tokens));
+            at.delete_items(bounds(at.progress.table, span));
         }
         self.close(at);
     }

@@ -10,7 +10,7 @@ use crate::{
     testing::{Leader, PARTITION, Replica, STREAM, Store, TABLE, command, table},
 };
 use proptest::prelude::*;
-use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus, TokenRange};
+use stator_catalog::{KeySpan, TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_changelog::ChangedBy;
 use stator_commands::{
     Close, Command, Refusal, Reply,
@@ -39,11 +39,11 @@ fn described(version: u64, attribute: Option<&str>, local_indexes: bool) -> Tabl
 }
 
 fn leader(local_indexes: bool) -> Leader {
-    leader_of(TokenRange::ALL, local_indexes)
+    leader_of(KeySpan::ALL, local_indexes)
 }
 
-fn leader_of(tokens: TokenRange, local_indexes: bool) -> Leader {
-    let replica = Replica::of(PARTITION, TABLE, tokens);
+fn leader_of(span: KeySpan, local_indexes: bool) -> Leader {
+    let replica = Replica::of(PARTITION, TABLE, span);
     let mut leader = Leader::with(replica, described(1, Some("n"), local_indexes));
     leader.now_ms = NOW_S * 1_000 + 1;
     leader
@@ -61,7 +61,7 @@ fn describe(leader: &mut Leader, attribute: Option<&str>, local_indexes: bool) {
 
 fn find_due(leader: &Leader, window: Window, at_most: usize) -> DueItems {
     let state = &leader.replica.state;
-    due(TABLE, state.tokens(), window, at_most, &leader.replica.store).expect("in-memory reads cannot fail")
+    due(TABLE, state.span(), window, at_most, &leader.replica.store).expect("in-memory reads cannot fail")
 }
 
 /// Finds the items that have expired by now, deletes them, and returns their number.
@@ -208,7 +208,7 @@ fn expired_item_locked_by_a_transaction_is_deleted_only_after_the_transaction_en
     let start_ts = Timestamp { wall_ms: leader.now_ms, counter: 0, node: 1 };
     let transaction = TransactionId { start_ts, number: 7 };
     let Command::Put(put) = command("put a=1 n=1577836800 x=1") else { panic!("expected a put") };
-    let home = ItemLocation { table: TABLE, token: Token::MIN };
+    let home = ItemLocation { table: TABLE, position: Token::MIN.start() };
     let writes = vec![TransactionWrite::Put(put)];
     leader.write(&Command::Prepare(Box::new(Prepare { transaction, home, writes, request: None }))).expect("prepared");
     assert_eq!(sweep(&mut leader), 1);
@@ -275,15 +275,16 @@ fn ttl_index_is_updated_when_ttl_is_enabled_changed_or_disabled() {
 #[test]
 fn expiry_scan_limits_total_size_of_returned_keys() {
     let mut rows = RowWrites::default();
-    for slice in slices(TokenRange::ALL).take(2) {
+    for slice in slices(KeySpan::ALL).take(2) {
         for number in 0..1_000_u32 {
-            let key = [prefix(TABLE, slice, NOW_S), vec![0; 3_000], number.to_be_bytes().to_vec()].concat();
+            let key =
+                [prefix(TABLE, &KeySpan::ALL, slice, NOW_S), number.to_be_bytes().to_vec(), vec![0; 3_000]].concat();
             rows.put(FamilyKind::Items, key, Bytes::new());
         }
     }
     let mut store = Store::default();
     store.write(&rows);
-    let due = due(TABLE, TokenRange::ALL, Window::at(NOW_S * 1_000 + 1), 10_000, &store).expect("the scan succeeds");
+    let due = due(TABLE, KeySpan::ALL, Window::at(NOW_S * 1_000 + 1), 10_000, &store).expect("the scan succeeds");
     let bytes: usize = due.row_keys.iter().map(Bytes::len).sum();
     assert_eq!(due.count, 2_000);
     assert!((4 << 20..5 << 20).contains(&bytes), "{bytes}");
@@ -309,13 +310,13 @@ fn expiry_scan_divides_its_limit_among_key_hash_ranges_and_returns_oldest_items_
 fn ttl_index_subranges_stay_within_the_partitions_key_hash_range() {
     for count in [1, 3, 7, 64, 200] {
         for number in 0..count {
-            let tokens = TokenRange::slice(number, count);
-            let all: Vec<Token> = slices(tokens).collect();
+            let span = KeySpan::slice(number, count);
+            let all: Vec<Token> = slices(span).collect();
             assert!(all.len() <= 1 + (64 / count as usize).max(1), "{count}: {}", all.len());
-            assert!(all[0] == tokens.first && all.is_sorted_by(|a, b| a < b));
-            assert!(all.iter().all(|slice| tokens.contains(*slice)));
-            for token in [tokens.first, tokens.last, Token(tokens.first.0 / 2 + tokens.last.0 / 2)] {
-                let at = slice(token, tokens.first);
+            assert!(all[0] == span.first.token() && all.is_sorted_by(|a, b| a < b));
+            assert!(all.iter().all(|slice| span.has_whole_token(*slice)));
+            for token in [span.first, span.last, span.middle().unwrap()].map(|position| position.token()) {
+                let at = slice(token, span.first.token());
                 assert_eq!(all.iter().rfind(|slice| **slice <= token), Some(&at), "{token:?}");
             }
         }
@@ -371,12 +372,12 @@ proptest! {
         part in 0..3u64,
         local_indexes in any::<bool>(),
     ) {
-        let tokens = TokenRange::slice(part, 3);
-        let mut leader = leader_of(tokens, local_indexes);
+        let span = KeySpan::slice(part, 3);
+        let mut leader = leader_of(span, local_indexes);
         let (mut attribute, mut filled) = (Some("n"), true);
         // Maps each item's key to the expiry seconds in its attributes `n` and `i`.
         let mut model: BTreeMap<u8, (Option<u64>, u64)> = BTreeMap::new();
-        let is_here = |key: u8| tokens.contains(Token::of(&KeyPart::Number(Number::from_u64(key.into()))));
+        let is_here = |key: u8| span.has_whole_token(Token::of(&KeyPart::Number(Number::from_u64(key.into()))));
         let name = |key: u8| format!("a={key}{}", if local_indexes { " r=1" } else { "" });
         for step in steps {
             match step {
@@ -451,7 +452,7 @@ proptest! {
             prop_assert!(checked.findings.is_empty(), "{:?}", checked);
             let expiries =
                 leader.replica.store.family(FamilyKind::Items).filter(|(row_key, _)| second_of_row(row_key).is_some());
-            let inside = bounds(TABLE, tokens);
+            let inside = bounds(TABLE, span);
             for (row_key, _) in expiries {
                 prop_assert!(*row_key >= inside.0 && inside.1.as_ref().is_none_or(|end| row_key < end));
             }
@@ -478,12 +479,12 @@ fn ttl_backfill_page_ends_at_the_byte_limit() {
 
 #[test]
 fn ttl_backfill_of_a_partition_skips_items_of_other_partitions_in_the_same_store() {
-    let (mut whole, mut half) = (leader(false), leader_of(TokenRange::slice(0, 2), false));
+    let (mut whole, mut half) = (leader(false), leader_of(KeySpan::slice(0, 2), false));
     (0..20).for_each(|a| write(&mut whole, &format!("put a={a} n=1")));
     let rows = whole.replica.store.family(FamilyKind::Items).filter(|(row_key, _)| row_key[8..10] == [0, 0]);
     let rows: BTreeMap<Vec<u8>, Bytes> = rows.map(|(row_key, stored)| (row_key.clone(), stored.clone())).collect();
     let row_keys: Vec<Bytes> = rows.keys().cloned().map(Bytes::from).collect();
-    let is_own = |row_key: &&Bytes| half.replica.state.tokens().contains(key::row_key_token(row_key).unwrap().1);
+    let is_own = |row_key: &&Bytes| half.replica.state.span().contains(key::row_key_position(row_key).unwrap().1);
     let own = row_keys.iter().filter(is_own).count();
     // The partitions of a node share one store.
     half.replica.store.rows.insert(FamilyKind::Items, rows);

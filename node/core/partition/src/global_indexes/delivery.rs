@@ -42,7 +42,7 @@ fn evaluate_delivery(
     if let Err(refusal) = check(delivery, reader) {
         return Ok((None, Err(refusal)));
     }
-    let (received, own) = (reader.received(delivery.source), reader.state().tokens());
+    let (received, own) = (reader.received(delivery.source), reader.state().span());
     let known = received.of_source(delivery.source, delivery.start_sequence);
     let highest = known.highest(own);
     let repeats = is(Mutant::ApplyDeliveryTwice);
@@ -54,7 +54,8 @@ fn evaluate_delivery(
     if is_gap || (is_late || has_nothing_new) && !repeats {
         return Ok((None, Ok(Reply::Delivered(DeliveryReply::at_position(highest)))));
     }
-    let is_new = |row: &&IndexRow| key::row_key_token(&row.key).is_ok_and(|(_, token)| row.sequence > known.get(token));
+    let is_new =
+        |row: &&IndexRow| key::row_key_position(&row.key).is_ok_and(|(_, position)| row.sequence > known.get(position));
     let changes: Vec<&IndexRow> = delivery.changes.iter().filter(|row| is_new(row) || repeats).collect();
     let (count, units) = count(&changes, page, reader)?;
     let (source, up_to) = (delivery.source, delivery.up_to);
@@ -85,11 +86,11 @@ fn check(delivery: &Delivery, reader: &mut EvalReader<'_>) -> Result<(), Refusal
         Some(_) => {}
     }
     for row in delivery.changes.iter().chain(&delivery.page) {
-        match key::row_key_token(&row.key) {
+        match key::row_key_position(&row.key) {
             Ok((index, _)) if index != delivery.index => {
                 return Err(Refusal::Invalid("a delivered row belongs to another index".to_owned()));
             }
-            Ok((_, token)) if state.tokens().contains(token) => {}
+            Ok((_, position)) if state.span().contains(position) => {}
             Ok(_) => return Err(Refusal::StaleEpoch { current: state.epoch() }),
             Err(error) => return Err(Refusal::Invalid(format!("a delivered row has an invalid row key: {error}"))),
         }

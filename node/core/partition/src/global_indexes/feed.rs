@@ -16,7 +16,7 @@ use stator_commands::{
     Refusal, Reply,
     global_indexes::{Backfill, Feed, ReadFeed},
 };
-use stator_item::{IndexNumber, Token, key};
+use stator_item::{IndexNumber, key};
 use stator_mutants::Mutant;
 use stator_rows::{
     Direction, FamilyKind, ReadError, ReadRows,
@@ -96,14 +96,14 @@ fn page(
     state: &ReadState,
     rows: &dyn ReadRows,
 ) -> Result<((Vec<IndexRow>, Backfill), u64), ReadError> {
-    let (tokens, sequence) = (state.progress.tokens, state.progress.last_change);
-    let mut bounds = key::token_bounds(table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
+    let (span, sequence) = (state.progress.span, state.progress.last_change);
+    let mut bounds = span.bounds(table.id, IndexNumber::ITEMS);
     if !last_key.is_empty() {
         bounds.0 = key::successor(last_key);
     }
     if stator_mutants::is(Mutant::SkipRangeInBackfill) {
-        let middle = Token(tokens.first.0 + (tokens.last.0 - tokens.first.0) / 2);
-        bounds.0 = key::token_bounds(table.id, IndexNumber::ITEMS, middle, tokens.last).0;
+        bounds.0 =
+            key::position_bounds(table.id, IndexNumber::ITEMS, &span.middle().unwrap_or(span.last), &span.last).0;
     }
     let (mut page, mut key_violations, mut last, mut bytes) = (Vec::new(), 0, Backfill::Done, 0);
     visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {

@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{GlobalIndex, PartitionDescription, TableDescription, TokenRange};
+use stator_catalog::{GlobalIndex, KeySpan, PartitionDescription, TableDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     Refusal, Reply,
@@ -20,7 +20,7 @@ use stator_commands::{
     resize::Drain,
 };
 use stator_format::first_version;
-use stator_item::{TableId, Token, key::prefix_bounds};
+use stator_item::{KeyPosition, TableId, key::prefix_bounds};
 use stator_rows::{FamilyKind, ReadError, ReadRows};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -126,14 +126,14 @@ impl Part for Feeds {
     type Read = Feeds;
 
     fn load_row(&mut self, _tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        let (feeds, (index, token)) = (Arc::make_mut(&mut self.0), rest.split_at(rest.len().min(8)));
+        let (feeds, (index, first)) = (Arc::make_mut(&mut self.0), rest.split_at(rest.len().min(8)));
         let index = TableId(number(index)?);
-        if token.is_empty() {
+        if first.is_empty() {
             feeds.insert(index, stored(value)?);
             return Ok(());
         }
         let feed = feeds.get_mut(&index).ok_or_else(|| ReadError::damaged("state row", "its index feed is missing"))?;
-        Arc::make_mut(&mut feed.delivered).load_step(Token(number(token)?), stored::<DeliveredUpTo>(value)?.0);
+        Arc::make_mut(&mut feed.delivered).load_step(KeyPosition::from_bytes(first), stored::<DeliveredUpTo>(value)?.0);
         Ok(())
     }
 
@@ -148,10 +148,10 @@ impl Part for Feeds {
         feed.backfill = feed.backfill.clone().max(change.backfill);
         let index = change.index.0.to_be_bytes();
         at.put(tag::FEED, &index, &*feed);
-        for (tokens, up_to) in change.delivered.ranges(TokenRange::ALL).into_iter().filter(|(_, up_to)| up_to.0 > 0) {
+        for (span, up_to) in change.delivered.ranges(KeySpan::ALL).into_iter().filter(|(_, up_to)| up_to.0 > 0) {
             let raise = |old: &mut SequenceNumber| *old = up_to.max(*old);
             let delivered = Arc::make_mut(&mut feed.delivered);
-            update_stored(delivered, (tokens, raise), (tag::FEED, &index), |up_to| DeliveredUpTo(*up_to), at);
+            update_stored(delivered, (span, raise), (tag::FEED, &index), |up_to| DeliveredUpTo(*up_to), at);
         }
     }
 
@@ -204,7 +204,7 @@ impl Part for Feeds {
                 self.0.iter().map(|(index, feed)| (*index, IndexFeed::new(start_sequence, backfill(&feed.backfill))));
             Feeds(Arc::new(feeds.collect()))
         };
-        (half(&|backfill| backfill.split(at.token).0), half(&|backfill| backfill.split(at.token).1))
+        (half(&|backfill| backfill.split(at.position).0), half(&|backfill| backfill.split(at.position).1))
     }
 
     /// Both sources feed the same indexes, because the table's description does not change during a merge.
@@ -221,8 +221,12 @@ impl Part for Feeds {
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
         for (index, feed) in self.0.iter() {
             at.put(tag::FEED, &index.0.to_be_bytes(), feed);
-            for (first, up_to) in feed.delivered.steps(TokenRange::ALL) {
-                at.put(tag::FEED, &[index.0.to_be_bytes(), first.0.to_be_bytes()].concat(), &DeliveredUpTo(*up_to));
+            for (first, up_to) in feed.delivered.steps(KeySpan::ALL) {
+                at.put(
+                    tag::FEED,
+                    &[&index.0.to_be_bytes()[..], &first.to_bytes()[..]].concat(),
+                    &DeliveredUpTo(*up_to),
+                );
             }
         }
     }

@@ -4,25 +4,25 @@
 use crate::{
     evaluate::EvalReader,
     keys::tag,
-    parts::{self, ApplyContext, Merge, Part, Split, number, stored},
+    parts::{self, ApplyContext, Merge, Part, Split, stored},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{PartitionDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber,
-    global_indexes::{Positions, Received, TokenMap},
+    global_indexes::{Positions, Received, SpanMap},
 };
 use stator_format::{Record, first_version};
-use stator_item::Token;
+use stator_item::KeyPosition;
 use stator_rows::ReadError;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A state change that advances an index partition's position in the change log of one table partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeliveryReceipt {
-    /// The table partition's range of partition key hashes.
-    pub source: TokenRange,
+    /// The table partition's span.
+    pub source: KeySpan,
     /// The last change record that the index partition has received from that table partition.
     pub up_to: SequenceNumber,
 }
@@ -33,18 +33,18 @@ first_version!(1, DeliveryReceipt => "delivery receipt");
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SourcePositions(pub(crate) Received);
 
-/// Changes the values of `tokens` in a map that has one state row for each step, under `tag | prefix | token`.
+/// Changes the values of `span` in a map that has one state row for each step, under `tag | prefix | position`.
 pub(super) fn update_stored<V: Clone + Default + PartialEq, R: Record>(
-    map: &mut TokenMap<V>,
-    (tokens, change): (TokenRange, impl FnMut(&mut V)),
+    map: &mut SpanMap<V>,
+    (span, change): (KeySpan, impl FnMut(&mut V)),
     (tag, prefix): (u8, &[u8]),
     record: impl Fn(&V) -> R,
     at: &mut ApplyContext<'_>,
 ) {
-    let key = |first: Token| [prefix, &first.0.to_be_bytes()].concat();
-    let mut before: BTreeMap<Token, V> = map.steps(tokens).map(|(first, value)| (first, value.clone())).collect();
-    map.update(tokens, change);
-    for (first, value) in map.steps(tokens) {
+    let key = |first: KeyPosition| [prefix, &first.to_bytes()[..]].concat();
+    let mut before: BTreeMap<KeyPosition, V> = map.steps(span).map(|(first, value)| (first, value.clone())).collect();
+    map.update(span, change);
+    for (first, value) in map.steps(span) {
         if before.remove(&first).as_ref() != Some(value) {
             at.put(tag, &key(first), &record(value));
         }
@@ -59,14 +59,14 @@ impl Part for SourcePositions {
     type Read = ();
 
     fn load_row(&mut self, _tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        self.0.load_step(Token(number(rest)?), stored(value)?);
+        self.0.load_step(KeyPosition::from_bytes(rest), stored(value)?);
         Ok(())
     }
 
     fn for_reads(&self) {}
 
     fn apply(&mut self, DeliveryReceipt { source, up_to }: DeliveryReceipt, at: &mut ApplyContext<'_>) {
-        let raise = |positions: &mut Positions| positions.raise(TokenRange::ALL, up_to);
+        let raise = |positions: &mut Positions| positions.raise(KeySpan::ALL, up_to);
         update_stored(&mut self.0, (source, raise), (tag::RECEIVED, &[]), Positions::clone, at);
     }
 
@@ -82,12 +82,12 @@ impl Part for SourcePositions {
     /// Each half keeps its own positions. The higher one would skip changes that the other half lacks, and the lower
     /// one would let an old change overwrite a newer row.
     fn merge(left: &SourcePositions, right: &SourcePositions, at: &Merge) -> SourcePositions {
-        SourcePositions(Received::merge(&left.0, &right.0, at.right.tokens))
+        SourcePositions(Received::merge(&left.0, &right.0, at.right.span))
     }
 
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
-        for (first, positions) in self.0.steps(TokenRange::ALL) {
-            at.put(tag::RECEIVED, &first.0.to_be_bytes(), positions);
+        for (first, positions) in self.0.steps(KeySpan::ALL) {
+            at.put(tag::RECEIVED, &first.to_bytes(), positions);
         }
     }
 
@@ -111,16 +111,16 @@ impl parts::InFlight<DeliveryReceipt> for InFlight {
 }
 
 impl EvalReader<'_> {
-    /// Returns the positions for the table's tokens in `source`, including batches that are not applied yet.
-    pub fn received(&mut self, source: TokenRange) -> Received {
+    /// Returns the positions for the table's keys in `source`, including batches that are not applied yet.
+    pub fn received(&mut self, source: KeySpan) -> Received {
         let mut received = Received::default();
-        for (tokens, positions) in self.state().parts.received.0.ranges(source) {
-            received.update(tokens, |copy| copy.clone_from(&positions));
+        for (span, positions) in self.state().parts.received.0.ranges(source) {
+            received.update(span, |copy| copy.clone_from(&positions));
         }
         for (entry, receipt) in &self.in_flight().received.0 {
-            if let Some(tokens) = receipt.source.intersection(&source) {
+            if let Some(span) = receipt.source.intersection(&source) {
                 self.depend_on(*entry);
-                received.update(tokens, |positions| positions.raise(TokenRange::ALL, receipt.up_to));
+                received.update(span, |positions| positions.raise(KeySpan::ALL, receipt.up_to));
             }
         }
         received

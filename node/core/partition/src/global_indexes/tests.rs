@@ -20,8 +20,8 @@ use crate::{
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_catalog::{
-    Billing, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, TableDescription, Throughput,
-    TokenRange, VectorSchema,
+    Billing, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySpan, TableDescription,
+    Throughput, VectorSchema,
 };
 use stator_changelog::SequenceNumber;
 use stator_commands::{
@@ -87,8 +87,8 @@ fn described(version: u64, indexes: &[TableId]) -> TableDescription {
     }
 }
 
-fn range(first: u64, last: u64) -> TokenRange {
-    TokenRange { first: Token(first), last: Token(last) }
+fn range(first: u64, last: u64) -> KeySpan {
+    KeySpan::of_tokens(Token(first), Token(last))
 }
 
 /// Returns a row of the index `BY_N` at `token`, with an entry of size `bytes`, or a delete if `bytes` is `None`.
@@ -100,17 +100,17 @@ fn index_row(sequence: u64, token: u64, bytes: Option<usize>) -> IndexRow {
 
 /// Returns the leader of an index that has a single partition.
 fn index_of(table: &TableDescription, index: TableId) -> Leader {
-    Leader::with(Replica::of(PartitionId(9), index, TokenRange::ALL), table.clone())
+    Leader::with(Replica::of(PartitionId(9), index, KeySpan::ALL), table.clone())
 }
 
 /// Delivers all of the table partition's pending changes to a single-partition index, without saving the progress in
 /// the table partition.
 fn deliver_all(source: &Leader, receiver: &mut Leader) {
-    let (index, tokens) = (receiver.replica.state.table(), source.replica.state.tokens());
+    let (index, span) = (receiver.replica.state.table(), source.replica.state.span());
     let feed = ask(source, ReadFeed { index, after: None, backfill: None, bytes_max: u64::MAX });
     let Feed { start_sequence, after, up_to, changes, page, .. } = *feed;
     let page = page.map(|(rows, _)| rows).unwrap_or_default();
-    send_write(receiver, Delivery { index, source: tokens, start_sequence, after, up_to, changes, page });
+    send_write(receiver, Delivery { index, source: span, start_sequence, after, up_to, changes, page });
 }
 
 /// Returns the expected index entry of an item, computed independently of the production code.
@@ -174,7 +174,7 @@ impl Cluster {
     fn new() -> Cluster {
         let description = described(1, &[]);
         let source = |number| {
-            let replica = Replica::of(PartitionId(100 + number), TABLE, TokenRange::slice(number, SOURCES));
+            let replica = Replica::of(PartitionId(100 + number), TABLE, KeySpan::slice(number, SOURCES));
             Leader::with(replica, description.clone())
         };
         Cluster {
@@ -202,7 +202,7 @@ impl Cluster {
         for number in 0..RECEIVERS {
             self.next_partition += 1;
             let id = PartitionId(self.next_partition);
-            let replica = Replica::of(id, index, TokenRange::slice(number, RECEIVERS));
+            let replica = Replica::of(id, index, KeySpan::slice(number, RECEIVERS));
             self.receivers.insert(id, (index, Leader::with(replica, description.clone())));
         }
         for source in &mut self.sources {
@@ -218,18 +218,17 @@ impl Cluster {
             Command::Delete(delete) => &delete.key,
             other => panic!("{other:?} is not a write"),
         };
-        let token = key.token();
-        let source = self.sources.iter_mut().find(|source| source.replica.state.tokens().contains(token));
+        let position = key.position();
+        let source = self.sources.iter_mut().find(|source| source.replica.state.span().contains(position));
         // Ignore a rejected write: the index must match the items whether or not the write succeeds.
         let _ = source.expect("every token has a source").write(&command);
     }
 
     fn targets(&self, index: TableId) -> Vec<Receiver> {
         let of_index = self.receivers.iter().filter(|(_, (owner, _))| *owner == index);
-        let mut targets: Vec<Receiver> = of_index
-            .map(|(id, (_, leader))| Receiver { partition: *id, tokens: leader.replica.state.tokens() })
-            .collect();
-        targets.sort_by_key(|receiver| receiver.tokens.first);
+        let mut targets: Vec<Receiver> =
+            of_index.map(|(id, (_, leader))| Receiver { partition: *id, span: leader.replica.state.span() }).collect();
+        targets.sort_by_key(|receiver| receiver.span.first);
         targets
     }
 
@@ -244,7 +243,7 @@ impl Cluster {
         let leaders = match &targets[at % targets.len()..] {
             [left, right, ..] => vec![successors::merge(&mut take(left), &mut take(right))],
             last => {
-                let TokenRange { first, last: end } = last[0].tokens;
+                let (first, end) = last[0].span.tokens().into_inner();
                 successors::split(&mut take(&last[0]), Token(first.0.midpoint(end.0))).into()
             }
         };
@@ -277,7 +276,7 @@ impl Cluster {
         }
         let status = self.status(source, index)?;
         self.sessions_count += 1;
-        let session = Session::new(self.sources[source].replica.state.tokens(), status);
+        let session = Session::new(self.sources[source].replica.state.span(), status);
         Some((self.sessions_count, session))
     }
 

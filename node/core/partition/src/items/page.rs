@@ -13,7 +13,7 @@ use stator_scan::{OwnedRange, read_page};
 
 impl From<&Progress> for OwnedRange {
     fn from(progress: &Progress) -> OwnedRange {
-        OwnedRange { table: progress.table, tokens: progress.tokens, epoch: progress.epoch }
+        OwnedRange { table: progress.table, span: progress.span, epoch: progress.epoch }
     }
 }
 

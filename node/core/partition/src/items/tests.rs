@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use stator_catalog::{
-    DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, TableDescription, TokenRange, VectorSchema,
+    DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeySpan, TableDescription, VectorSchema,
 };
 use stator_changelog::ChangeKind;
 use stator_commands::{
@@ -297,7 +297,7 @@ fn get_with_projection_is_charged_for_the_whole_item() {
 fn item_commands_are_refused_before_table_creation_and_after_deletion() {
     let mut closed = Leader::of(table(false, false));
     closed.write(&Close.into()).unwrap();
-    let scan = page(0, PageRange::Tokens(TokenRange::ALL));
+    let scan = page(0, PageRange::Span(KeySpan::ALL.into()));
     let not_yet = Refusal::Unavailable("the table is being created".to_owned());
     for (mut leader, refusal) in [(leader_on(Replica::new(), 1), not_yet), (closed, Refusal::NoSuchTable)] {
         assert_eq!(leader.write(&command("put a=1")), Err(refusal.clone()));

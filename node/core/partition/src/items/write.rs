@@ -118,7 +118,7 @@ pub(crate) fn plan<'c, 't>(
     change: Change<'c>,
 ) -> Result<PlannedWrite<'c, 't>, WriteError> {
     let key = change.key();
-    let table = reader.table_for(key.token())?;
+    let table = reader.table_for(key.position())?;
     let row_key = item_row_key(table, key);
     if reader.intent(&row_key).is_some() && !stator_mutants::is(Mutant::WriteIgnoresIntent) {
         return Err(Refusal::TransactionConflict.into());
@@ -215,7 +215,7 @@ impl Images {
         let is_global = reader.region().is_some();
         let header = RowHeader { written: version, origin: 0 };
         let (old, new) = (self.old.as_ref().map(Image::encoded), self.new.as_ref().map(Image::encoded));
-        let expiries = expiry::row_writes(table, reader.state().tokens().first, &row_key, (old, new))?;
+        let expiries = expiry::row_writes(table, &reader.state().progress.span, &row_key, (old, new))?;
         let tombstone = if is_global { self.tombstone(&row_key, (replaced, version)) } else { None };
         effects.rows.push(match &self.new {
             Some(new) => put_row(row_key, &header, (new.size(), new.encoded())),

@@ -11,12 +11,17 @@ use stator_commands::{
     transactions::{Decide, ItemLocation, Prepare, RequestToken, TransactionId, TransactionWrite, Verdict},
     triggers::StartTrigger,
 };
-use stator_item::{Key, Timestamp, key};
+use stator_item::{Key, Timestamp, Token, key};
 use stator_rows::{RowChange, items::item_row_key};
 
 fn at(leader: &Leader, token: u64) -> Split {
     let progress = leader.replica.state.progress.clone();
-    Split { token: Token(token), progress, partitions: (PartitionId(8), PartitionId(9)), now_ms: leader.now_ms + 1 }
+    Split {
+        position: Token(token).start(),
+        progress,
+        partitions: (PartitionId(8), PartitionId(9)),
+        now_ms: leader.now_ms + 1,
+    }
 }
 
 fn id(number: u128) -> TransactionId {
@@ -54,12 +59,13 @@ proptest! {
         let puts: Vec<_> = puts.collect();
         let keys: Vec<Key> = puts.iter().map(|put| put.key.clone()).collect();
         let writes = puts.into_iter().map(TransactionWrite::Put).collect();
-        let home = ItemLocation { table: TABLE, token: Token::MIN };
+        let home = ItemLocation { table: TABLE, position: Token::MIN.start() };
         let prepare = Prepare { transaction: id(1), home, writes, request: None };
         leader.write(&prepare.into()).expect("the prepare should succeed");
         leader.write(&Decide { transaction: id(2), verdict: Verdict::Abort }.into()).expect("the abort should succeed");
         let request = Some(RequestToken { token: "token".to_owned(), payload: 1 });
-        let verdict = Verdict::Commit { prepared: Timestamp::MIN, participants: vec![home], request, home: home.token };
+        let verdict =
+            Verdict::Commit { prepared: Timestamp::MIN, participants: vec![home], request, home: home.position };
         leader.write(&Decide { transaction: id(3), verdict }.into()).expect("the commit should succeed");
 
         let at = at(&leader, token);
@@ -67,7 +73,7 @@ proptest! {
         let description = table(false, false);
         for key in keys {
             let row_key = item_row_key(&description, &key);
-            let is_right = key.token() >= at.token;
+            let is_right = key.position() >= at.position;
             prop_assert_eq!(left.transactions.intent(&row_key).is_some(), !is_right);
             prop_assert_eq!(right.transactions.intent(&row_key).is_some(), is_right);
         }
@@ -93,9 +99,9 @@ proptest! {
             Backfill::UpTo(end) => row_key <= &end[..],
         };
         let (backfill, item) = (Backfill::UpTo(row_key(up_to).into()), row_key(item));
-        let (left, right) = backfill.split(Token(token));
-        let (_, of_item) = key::row_key_token(&item).expect("the key should be an item's row key");
-        let half = if of_item >= Token(token) { right } else { left };
+        let (left, right) = backfill.split(Token(token).start());
+        let (_, of_item) = key::row_key_position(&item).expect("the key should be an item's row key");
+        let half = if of_item >= Token(token).start() { right } else { left };
         prop_assert_eq!(has(&half, &item), has(&backfill, &item));
     }
 }

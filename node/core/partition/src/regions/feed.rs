@@ -150,10 +150,10 @@ fn copy(
     rows: &dyn ReadRows,
     items: &mut Vec<ItemVersion>,
 ) -> Result<Backfill, ReadError> {
-    let tokens = state.progress.tokens;
+    let span = state.progress.span;
     let (mut bytes, mut full_at) = (0, None);
     for index in [IndexNumber::ITEMS, TOMBSTONES] {
-        let mut bounds = key::token_bounds(table.id, index, tokens.first, tokens.last);
+        let mut bounds = span.bounds(table.id, index);
         if bounds.1.as_ref().is_some_and(|end| last_key[..] >= end[..]) {
             continue;
         }

@@ -20,7 +20,7 @@ use crate::{
     state::{PartitionState, Progress, ReadState},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{PartitionDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription};
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber, Refusal, Reply,
@@ -29,7 +29,7 @@ use stator_commands::{
     resize::Drain,
 };
 use stator_format::first_version;
-use stator_item::{IndexNumber, RegionId, Timestamp, Token};
+use stator_item::{IndexNumber, KeyPosition, RegionId, Timestamp};
 use stator_rows::{ReadError, ReadRows, items::TOMBSTONES, tombstones};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -107,12 +107,12 @@ impl EvalReader<'_> {
     ///
     /// The time of the dropped tombstones is not enough to tell: a replica that was created later may have a slow
     /// clock. So the watermark of the write's region must be past the write too, unless that region has left.
-    pub(super) fn is_replayed(&self, token: Token, version: Timestamp) -> bool {
+    pub(super) fn is_replayed(&self, position: KeyPosition, version: Timestamp) -> bool {
         let Some(regions) = &self.state().parts.regions.0 else { return false };
         // This holds whether or not the drop that is in flight is committed, so the reply need not wait for it.
-        let dropped_ms = watermarks::time_at(&regions.dropped, token).max(self.in_flight().regions.dropped_ms);
+        let dropped_ms = watermarks::time_at(&regions.dropped, position).max(self.in_flight().regions.dropped_ms);
         let writer = RegionId(version.node);
-        let received_ms = || regions.watermarks.get(&writer).map_or(0, |times| watermarks::time_at(times, token));
+        let received_ms = || regions.watermarks.get(&writer).map_or(0, |times| watermarks::time_at(times, position));
         version.wall_ms < dropped_ms && (!regions.sent.contains_key(&writer) || version.wall_ms < received_ms())
     }
 
@@ -207,8 +207,8 @@ impl Regions {
 
     /// Returns a cutoff time in milliseconds since 1970. Tombstones whose version is older than that are no longer
     /// needed.
-    pub(super) fn needed_from_ms(&self, tokens: TokenRange) -> u64 {
-        self.0.as_ref().map_or(0, |regions| watermarks::needed_from_ms(&regions.sent, &regions.watermarks, tokens))
+    pub(super) fn needed_from_ms(&self, span: KeySpan) -> u64 {
+        self.0.as_ref().map_or(0, |regions| watermarks::needed_from_ms(&regions.sent, &regions.watermarks, span))
     }
 
     fn put(&mut self, regions: RegionsState, at: &mut ApplyContext<'_>) {
@@ -270,7 +270,7 @@ impl Regions {
         let (sent, floor_ms) = (sent.collect(), self.floor_ms());
         let regions = RegionsState { version, own: region, sent, watermarks, dropped, floor_ms, is_fenced: false };
         if regions.sent.is_empty() && !known.is_empty() {
-            at.delete_items(tombstones::bounds(at.progress.table, at.progress.tokens));
+            at.delete_items(tombstones::bounds(at.progress.table, at.progress.span));
         }
         self.put(regions, at);
     }
@@ -385,7 +385,7 @@ impl Part for Regions {
             }
             RegionsChange::RecordDropped(up_to_ms) => {
                 let Some(mut regions) = self.0.as_deref().cloned() else { return };
-                watermarks::raise(&mut regions.dropped, at.progress.tokens, up_to_ms);
+                watermarks::raise(&mut regions.dropped, at.progress.span, up_to_ms);
                 self.put(regions, at);
             }
         }

@@ -43,7 +43,7 @@ fn merge(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, merge: &Merge) -> R
         region.ok_or_else(|| Refusal::Unavailable("the table is not replicated to other regions".to_owned()))?;
     let (mut effects, mut merged, mut bytes) = (Effects::default(), MergeReply::default(), 0);
     for (index, incoming) in (0..).zip(&merge.items) {
-        let table = reader.table_for(incoming.key.token())?;
+        let table = reader.table_for(incoming.key.position())?;
         let row_key = item_row_key(table, &incoming.key);
         if bytes >= MERGE_BYTES_MAX || reader.intent(&row_key).is_some() {
             merged.busy.push(index);
@@ -60,7 +60,7 @@ fn merge(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, merge: &Merge) -> R
             continue;
         }
         // Ignore an old delete too. Anti-entropy would replace its tombstone with the rolled-back region's later item.
-        if old.is_none() && reader.is_replayed(incoming.key.token(), incoming.version) {
+        if old.is_none() && reader.is_replayed(incoming.key.position(), incoming.version) {
             merged.replayed += u64::from(incoming.item.is_some());
             continue;
         }

@@ -15,7 +15,7 @@ use crate::{
 };
 use helpers::drop_command;
 use proptest::prelude::*;
-use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus, TokenRange};
+use stator_catalog::{KeySpan, TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_changelog::ChangeKind;
 use stator_commands::{
     Command, Refusal, Reply,
@@ -27,7 +27,7 @@ use stator_commands::{
     streams::{DescribeShards, ReadShard},
     transactions::{Decide, Finish, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
 };
-use stator_item::{IndexNumber, Token, key, row};
+use stator_item::{IndexNumber, KeyPosition, Token, key, row};
 use stator_rows::{
     FamilyKind, ReadRow,
     expiry::Window,
@@ -78,7 +78,7 @@ impl Fixture {
             let moved = MoveRegionFeed { region, to: up_to, watermark_ms, copy, copied };
             self.0[from].write(&moved.into()).expect("saving the cursor should succeed");
             if let Some(up_to_ms) = feed.watermark_ms {
-                let watermark = Watermark { region: REGIONS[from], tokens: TokenRange::ALL, up_to_ms };
+                let watermark = Watermark { region: REGIONS[from], span: KeySpan::ALL, up_to_ms };
                 self.0[to].write(&watermark.into()).expect("recording the watermark should succeed");
             }
         }
@@ -347,7 +347,7 @@ fn replicated_write_waits_for_the_transaction_on_its_item() {
     fixture.exchange_all();
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let Command::Put(put) = command("put a=1 x=2") else { panic!("expected a put command") };
-    let home = ItemLocation { table: TABLE, token: Token::MIN };
+    let home = ItemLocation { table: TABLE, position: Token::MIN.start() };
     let prepare = Prepare { transaction, home, writes: vec![TransactionWrite::Put(put)], request: None };
     let Ok(Reply::Prepared(prepared)) = fixture.0[1].write(&prepare.into()) else { panic!("the prepare failed") };
     fixture.write(0, "put a=1 x=1");
@@ -362,7 +362,7 @@ fn replicated_write_waits_for_the_transaction_on_its_item() {
         prepared: prepared.timestamp,
         participants: Vec::new(),
         request: None,
-        home: stator_item::Token::MIN,
+        home: KeyPosition::MIN,
     };
     let Ok(Reply::Decided(_)) = fixture.0[1].write(&Decide { transaction, verdict: commit }.into()) else { panic!() };
     let committed = Some(fixture.0[1].replica.state.last_timestamp());

@@ -9,7 +9,7 @@ use crate::{
     evaluate::{EvalContext, EvalReader, Outcome},
     parts::PartChange,
 };
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
 use stator_commands::{
     Refusal, Reply,
     global_indexes::Backfill,
@@ -18,7 +18,7 @@ use stator_commands::{
         anti_entropy::{DropVerifiedTombstones, KEYS_MAX, Tombstone},
     },
 };
-use stator_item::{RegionId, Token, key};
+use stator_item::{KeyPosition, RegionId, key};
 use stator_rows::{ReadError, RowWrite, tombstones};
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 const RANGES_MAX: usize = 4_096;
 
 /// Times in milliseconds since 1970, by range of partition key hashes. Where ranges overlap, the latest time applies.
-pub(super) type RangeTimes = Vec<(TokenRange, u64)>;
+pub(super) type RangeTimes = Vec<(KeySpan, u64)>;
 /// For each other region, the times before which all its writes have been received.
 pub(super) type Watermarks = BTreeMap<RegionId, RangeTimes>;
 
@@ -35,55 +35,51 @@ impl Write for Watermark {
     fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let state = reader.state();
         let is_known = state.parts.regions.sent_to(self.region).is_some();
-        let concerns = self.tokens.intersection(&state.tokens()).is_some();
+        let concerns = self.span.intersection(&state.span()).is_some();
         Ok(ctx.done(Ok((is_known && concerns).then_some(PartChange::Regions(RegionsChange::RecordWatermark(*self))))))
     }
 }
 
 /// Records the time before which all of a region's writes to a key range have been received (its watermark). Replaces
 /// the earlier watermarks that the new one covers.
-pub(super) fn record(watermarks: &mut Watermarks, Watermark { region, tokens, up_to_ms }: Watermark) {
-    raise(watermarks.entry(region).or_default(), tokens, up_to_ms);
+pub(super) fn record(watermarks: &mut Watermarks, Watermark { region, span, up_to_ms }: Watermark) {
+    raise(watermarks.entry(region).or_default(), span, up_to_ms);
 }
 
-/// Raises the time of `tokens` to at least `up_to_ms`.
-pub(super) fn raise(times: &mut RangeTimes, tokens: TokenRange, up_to_ms: u64) {
-    if times.iter().any(|(range, ms)| tokens.intersection(range) == Some(tokens) && *ms >= up_to_ms) {
+/// Raises the time of `span` to at least `up_to_ms`.
+pub(super) fn raise(times: &mut RangeTimes, span: KeySpan, up_to_ms: u64) {
+    if times.iter().any(|(range, ms)| span.intersection(range) == Some(span) && *ms >= up_to_ms) {
         return;
     }
-    times.retain(|(range, ms)| tokens.intersection(range) != Some(*range) || *ms > up_to_ms);
+    times.retain(|(range, ms)| span.intersection(range) != Some(*range) || *ms > up_to_ms);
     if times.len() < RANGES_MAX {
-        times.push((tokens, up_to_ms));
+        times.push((span, up_to_ms));
     }
 }
 
-/// Returns the time of `token`, or 0 if it has none.
-pub(super) fn time_at(times: &[(TokenRange, u64)], token: Token) -> u64 {
-    times.iter().filter(|(range, _)| range.contains(token)).map(|(_, ms)| *ms).max().unwrap_or(0)
+/// Returns the time of `position`, or 0 if it has none.
+pub(super) fn time_at(times: &[(KeySpan, u64)], position: KeyPosition) -> u64 {
+    times.iter().filter(|(range, _)| range.contains(position)).map(|(_, ms)| *ms).max().unwrap_or(0)
 }
 
-/// Returns the time before which all of a region's writes to the key range `tokens` have been received, or 0 if that is
+/// Returns the time before which all of a region's writes to `span` have been received, or 0 if that is
 /// unknown for any part of the range.
-fn received_up_to_ms(of_region: &[(TokenRange, u64)], tokens: TokenRange) -> u64 {
-    let mut starts = vec![tokens.first];
+fn received_up_to_ms(of_region: &[(KeySpan, u64)], span: KeySpan) -> u64 {
+    let mut starts = vec![span.first];
     for (range, _) in of_region {
-        let next = range.last.0.checked_add(1).map(Token);
-        starts.extend([Some(range.first), next].into_iter().flatten().filter(|start| tokens.contains(*start)));
+        let next = range.last.next();
+        starts.extend([Some(range.first), next].into_iter().flatten().filter(|start| span.contains(*start)));
     }
-    // It is enough to check the replication progress at the key hashes in `starts`, because no range begins or ends
+    // It is enough to check the replication progress at the positions in `starts`, because no range begins or ends
     // between them.
     starts.iter().map(|start| time_at(of_region, *start)).min().unwrap_or(0)
 }
 
 /// Returns a cutoff time in milliseconds since 1970. Tombstones whose version is older than that are no longer needed.
-pub(super) fn needed_from_ms(
-    sent: &BTreeMap<RegionId, RegionCursor>,
-    watermarks: &Watermarks,
-    tokens: TokenRange,
-) -> u64 {
+pub(super) fn needed_from_ms(sent: &BTreeMap<RegionId, RegionCursor>, watermarks: &Watermarks, span: KeySpan) -> u64 {
     let of_region = |(region, sent): (&RegionId, &RegionCursor)| {
         let has_ms = if sent.copied == Backfill::Done { sent.watermark_ms } else { 0 };
-        has_ms.min(watermarks.get(region).map_or(0, |of_region| received_up_to_ms(of_region, tokens)))
+        has_ms.min(watermarks.get(region).map_or(0, |of_region| received_up_to_ms(of_region, span)))
     };
     sent.iter().map(of_region).min().unwrap_or(0)
 }
@@ -101,12 +97,12 @@ impl Write for DropVerifiedTombstones {
             return Ok(ctx.refused(Refusal::Invalid("the command contains too many tombstones".to_owned())));
         }
         let state = reader.state();
-        let tokens = state.tokens();
+        let span = state.span();
         let is_current = reader.replicas_version() <= Some(self.replicas_version);
-        let needed_from_ms = if is_current { state.parts.regions.needed_from_ms(tokens) } else { 0 };
+        let needed_from_ms = if is_current { state.parts.regions.needed_from_ms(span) } else { 0 };
         let (mut effects, mut dropped_up_to_ms) = (Effects::default(), 0);
         // The partition that listed the tombstones may have been split since, so some may belong to a sibling.
-        let is_own = |row_key: &[u8]| key::row_key_token(row_key).is_ok_and(|(_, token)| tokens.contains(token));
+        let is_own = |row_key: &[u8]| key::row_key_position(row_key).is_ok_and(|(_, position)| span.contains(position));
         for Tombstone { row_key, version } in &self.tombstones {
             if !tombstones::is_tombstone(row_key) || !is_own(row_key) || version.wall_ms >= needed_from_ms {
                 continue;

@@ -9,7 +9,7 @@ use crate::{
     state::PartitionState,
 };
 use stator_commands::{Reply, items::IndexCount, resize::CorrectCounts};
-use stator_item::{Bounds, IndexNumber, key, row};
+use stator_item::{Bounds, IndexNumber, row};
 use stator_messages::KeySpace;
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, RowWrites, visit_until};
 use std::ops::ControlFlow;
@@ -27,12 +27,12 @@ pub struct Recount {
 impl Recount {
     /// Starts a count. All steps must read one snapshot of the rows, taken together with `state`.
     pub fn new(state: &PartitionState) -> Recount {
-        let tokens = state.tokens();
+        let span = state.span();
         let pending = state.counts().into_iter().map(|IndexCount { index, .. }| {
             let estimate = state.counts.get(&index).copied().unwrap_or_default();
             let difference =
                 IndexCount { index, items: estimate.items.wrapping_neg(), bytes: estimate.bytes.wrapping_neg() };
-            (key::token_bounds(state.table(), index, tokens.first, tokens.last), difference)
+            (span.bounds(state.table(), index), difference)
         });
         let messages = crate::messages::index(state).map(|_| KeySpace { table: state.table() });
         Recount { pending: pending.collect(), differences: Vec::new(), messages }
@@ -40,8 +40,8 @@ impl Recount {
 
     /// Starts a count of only the items, from zero. So its result is their number and size, and not a difference.
     pub fn of_items(state: &PartitionState) -> Recount {
-        let (tokens, index) = (state.tokens(), IndexNumber::ITEMS);
-        let bounds = key::token_bounds(state.table(), index, tokens.first, tokens.last);
+        let (span, index) = (state.span(), IndexNumber::ITEMS);
+        let bounds = span.bounds(state.table(), index);
         Recount {
             pending: vec![(bounds, IndexCount { index, items: 0, bytes: 0 })],
             differences: Vec::new(),

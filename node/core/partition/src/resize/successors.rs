@@ -102,8 +102,8 @@ pub(crate) fn successor_states(plan: &ResizePlan, sources: &[PartitionState]) ->
     let now_ms = sources.iter().map(|source| source.last_timestamp().physical_ms()).max().unwrap_or(0);
     match (sources, plan.successors.as_slice()) {
         ([source], [left, right]) => {
-            let (token, progress, partitions) = (right.tokens.first, source.progress.clone(), (left.id, right.id));
-            let parts = source.parts.split(&Split { token, progress, partitions, now_ms });
+            let (position, progress, partitions) = (right.span.first, source.progress.clone(), (left.id, right.id));
+            let parts = source.parts.split(&Split { position, progress, partitions, now_ms });
             let (mut left, mut right) = (successor(left, sources, parts.0), successor(right, sources, parts.1));
             estimate_counts(source, &mut left, &mut right);
             vec![left, right]
@@ -126,7 +126,7 @@ pub(crate) fn successor_states(plan: &ResizePlan, sources: &[PartitionState]) ->
 /// Returns a successor's state without its counts. All positions continue after those of the sources, because versions
 /// of items and sequence numbers of records must keep increasing.
 fn successor(description: &PartitionDescription, sources: &[PartitionState], parts: Parts) -> PartitionState {
-    let mut state = PartitionState::new(description.id, description.table, description.tokens);
+    let mut state = PartitionState::new(description.id, description.table, description.span);
     for PartitionState { progress: source, .. } in sources {
         let progress = &state.progress;
         state.progress = Progress {
@@ -146,10 +146,11 @@ fn successor(description: &PartitionDescription, sources: &[PartitionState], par
     state
 }
 
-/// Divides the source's counts in proportion to the successors' ranges. Their sum stays as it was.
+/// Divides the source's counts in proportion to the successors' tokens, or in half after a cut inside a token. Their
+/// sum stays as it was.
 fn estimate_counts(source: &PartitionState, left: &mut PartitionState, right: &mut PartitionState) {
-    let width = |state: &PartitionState| i128::from(state.tokens().last.0 - state.tokens().first.0) + 1;
-    let (part, whole) = (width(left), width(source));
+    let width = |state: &PartitionState| state.span().token_count().cast_signed();
+    let (part, whole) = if right.span().first.is_token_start() { (width(left), width(source)) } else { (1, 2) };
     let share = |value: u64| (i128::from(value.cast_signed()) * part / whole) as u64;
     for (&index, count) in &source.counts {
         let (items, bytes) = (share(count.items), share(count.bytes));

@@ -32,7 +32,7 @@ fn items(leader: &Leader) -> IndexCount {
 #[test]
 fn first_of_retire_and_cancel_in_the_log_decides_a_plan() {
     let mut leader = with_items(1);
-    let cancelled = resize_plan(&[&mut leader], Some(MIDDLE));
+    let cancelled = resize_plan(&[&mut leader], Some(MIDDLE.start()));
     assert_eq!(send_write(&mut leader, Resize::Cancel(cancelled.id())), Phase::Idle);
     assert_eq!(send_write(&mut leader, Resize::Prepare(cancelled.clone())), Phase::Idle);
     assert_eq!(send_write(&mut leader, Resize::Retire(cancelled.id())), Phase::Idle);
@@ -49,7 +49,7 @@ fn first_of_retire_and_cancel_in_the_log_decides_a_plan() {
 #[test]
 fn retired_partition_names_its_successors_and_closes_without_deleting_items() {
     let mut leader = with_items(5);
-    let ResizePlan { successors, .. } = resize_plan(&[&mut leader], Some(MIDDLE));
+    let ResizePlan { successors, .. } = resize_plan(&[&mut leader], Some(MIDDLE.start()));
     resize(&mut [&mut leader], Some(MIDDLE));
     for line in ["put a=1 r=2", "get a=1 r=2"] {
         assert_eq!(refusal(&mut leader, command(line)), Some(Refusal::Retired { successors: successors.clone() }));

@@ -63,7 +63,7 @@ impl ReadState {
     fn shard(&self, stream: StreamLabel, id: ShardId) -> Option<(&Lineage, &Shard)> {
         let lineage = self.parts.streams.get(stream)?;
         let shard = lineage.shards().iter().find(|shard| shard.id >= id)?;
-        shard.tokens_of(id).map(|_| (lineage, shard))
+        shard.span_of(id).map(|_| (lineage, shard))
     }
 
     /// Returns the sequence number of the shard's last record. For an empty shard, this is one less than its starting
@@ -176,12 +176,12 @@ fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> command:
         return Ok(Err(Refusal::NoSuchShard));
     };
     let (last, ending) = (state.last_of(shard), shard.closed.map(|closed| closed.ending));
-    let tokens = shard.tokens_of(read.shard).filter(|_| read.shard != shard.id);
+    let span = shard.span_of(read.shard).filter(|_| read.shard != shard.id);
     if let Some(segment) = first_segment(lineage, shard, |segment| segment.last >= read.from) {
-        let query = ArchivedQuery::Records { read: read.clone(), key: table.key.clone(), view, ending, tokens };
+        let query = ArchivedQuery::Records { read: read.clone(), key: table.key.clone(), view, ending, span };
         return Ok(Ok(Reply::InArchive(Box::new(ArchivedRead { stream: read.stream, segment, query }))));
     }
-    let mut page = PageBuilder::new(read, &table.key, view, tokens);
+    let mut page = PageBuilder::new(read, &table.key, view, span);
     if read.from <= last {
         for_each_record(read.from, last, state, rows, &mut |record, stored_bytes| page.push(record, stored_bytes))?;
     }

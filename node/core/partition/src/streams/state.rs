@@ -12,14 +12,14 @@ use crate::{
     state::{PartitionState, Progress},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{PartitionDescription, StreamLabel, TableDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription, StreamLabel, TableDescription};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
 use stator_commands::{
     resize::Drain,
     streams::{AddSegment, LocalShard, MaintainStreams, StreamsChange, shard_tail},
 };
 use stator_format::first_version;
-use stator_item::{PartitionId, Token};
+use stator_item::{KeyPosition, PartitionId};
 use stator_rows::ReadError;
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -152,15 +152,15 @@ impl Streams {
     /// Returns the first shards of the successor `partition`, which continue these tokens of each source's open shards.
     /// A closed stream has none.
     fn children(
-        sources: &[(&Streams, RangeInclusive<Token>)],
+        sources: &[(&Streams, RangeInclusive<KeyPosition>)],
         partition: PartitionId,
         starting: SequenceNumber,
         now_ms: u64,
     ) -> Streams {
         let child = |label: &StreamLabel| {
             let mut parents = Vec::new();
-            for (source, tokens) in sources {
-                parents.push((open_shards(source.get(*label)?).next()?, tokens.clone()));
+            for (source, span) in sources {
+                parents.push((open_shards(source.get(*label)?).next()?, span.clone()));
             }
             let mut children = Lineage::default();
             children.open_child(Shard::child(&parents, (now_ms, shard_tail(partition)), starting)?).ok()?;
@@ -227,16 +227,19 @@ impl Part for Streams {
     }
 
     fn split(&self, at: &Split) -> (Streams, Streams) {
-        let (starting, TokenRange { first, last }) = (at.progress.last_change.next(), at.progress.tokens);
-        let half = |partition, tokens| Streams::children(&[(self, tokens)], partition, starting, at.now_ms);
-        (half(at.partitions.0, first..=Token(at.token.0.saturating_sub(1))), half(at.partitions.1, at.token..=last))
+        let (starting, KeySpan { first, last }) = (at.progress.last_change.next(), at.progress.span);
+        let half = |partition, span| Streams::children(&[(self, span)], partition, starting, at.now_ms);
+        (
+            half(at.partitions.0, first..=at.position.previous().unwrap_or(first)),
+            half(at.partitions.1, at.position..=last),
+        )
     }
 
     /// Both sources have the same stream enabled, because the table's description does not change during a merge.
     fn merge(left: &Streams, right: &Streams, at: &Merge) -> Streams {
-        let tokens = |source: &Progress| source.tokens.first..=source.tokens.last;
+        let span = |source: &Progress| source.span.first..=source.span.last;
         let starting = at.left.last_change.max(at.right.last_change).next();
-        Streams::children(&[(left, tokens(&at.left)), (right, tokens(&at.right))], at.partition, starting, at.now_ms)
+        Streams::children(&[(left, span(&at.left)), (right, span(&at.right))], at.partition, starting, at.now_ms)
     }
 
     fn write_rows(&self, at: &mut ApplyContext<'_>) {
@@ -267,7 +270,7 @@ fn close_open_shards(lineage: &mut Lineage, ending: SequenceNumber, now_ms: u64)
 
 fn roll(shard: &Shard, at: &ApplyContext<'_>, lineage: &mut Lineage) {
     let ending = at.progress.last_change;
-    let all = [(shard, Token::MIN..=Token::MAX)];
+    let all = [(shard, KeyPosition::MIN..=KeyPosition::MAX)];
     let child = Shard::child(&all, (at.now_ms, shard_tail(at.partition)), ending.next()).expect("it has a parent");
     close_open_shards(lineage, ending, at.now_ms);
     lineage.open_child(child).expect("a child's id is greater than all others");

@@ -4,8 +4,8 @@
 use super::{Leader, PARTITION, Replica, TERM, command, item, table};
 use crate::{Overlay, Pack, PartitionState, change_log::record, items::encode_collection_size};
 use stator_catalog::{
-    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, TableDescription, Throughput, TimeToLive,
-    TimeToLiveStatus, TokenRange, archive::ChainId,
+    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySpan, TableDescription, Throughput,
+    TimeToLive, TimeToLiveStatus, archive::ChainId,
 };
 use stator_changelog::ChangeRecord;
 use stator_commands::{
@@ -47,7 +47,7 @@ pub(crate) fn rich_table() -> TableDescription {
 
 /// Returns the leader of a partition of the table's global index [`GLOBAL`].
 pub(crate) fn index_leader(table: TableDescription) -> Leader {
-    Leader::with(Replica::of(PartitionId(PARTITION.0 + 1), GLOBAL, TokenRange::ALL), table)
+    Leader::with(Replica::of(PartitionId(PARTITION.0 + 1), GLOBAL, KeySpan::ALL), table)
 }
 
 /// Returns the command that makes the table a global table with one other region.

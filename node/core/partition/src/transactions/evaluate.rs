@@ -24,7 +24,7 @@ use stator_commands::{
         TRANSACTION_BYTES_MAX, TransactOne, TransactOneResult, TransactionId, TransactionWrite, Verdict,
     },
 };
-use stator_item::{Timestamp, Token, size::encoded_bytes_max};
+use stator_item::{KeyPosition, Timestamp, size::encoded_bytes_max};
 use stator_mutants::Mutant;
 use stator_rows::{
     ReadError,
@@ -72,7 +72,7 @@ impl Write for TransactOne {
 impl Write for Prepare {
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
         let mut rows = written_rows(self.writes.iter().map(TransactionWrite::key), table);
-        rows.extend(requests::rows_needed(table.id, self.home.token, self.request.as_ref()));
+        rows.extend(requests::rows_needed(table.id, self.home.position, self.request.as_ref()));
         rows
     }
 
@@ -81,9 +81,9 @@ impl Write for Prepare {
     }
 }
 
-/// Returns the partition key hash of the transaction's first item.
-fn home_of(one: &TransactOne) -> Token {
-    one.writes.first().map(|write| write.key().token()).unwrap_or_default()
+/// Returns the position of the transaction's first item.
+fn home_of(one: &TransactOne) -> KeyPosition {
+    one.writes.first().map_or(KeyPosition::MIN, |write| write.key().position())
 }
 
 fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactOne) -> Result<Outcome, WriteError> {
@@ -145,7 +145,7 @@ fn prepare_intents(
     prepare: &Prepare,
 ) -> Result<Outcome, WriteError> {
     let request = prepare.request.as_ref().filter(|_| prepare.home.table == reading.state().table());
-    if let Some(repeated) = check_request_token(reading, prepare.home.token, request)? {
+    if let Some(repeated) = check_request_token(reading, prepare.home.position, request)? {
         return Ok((None, ctx.timestamp, Ok(Reply::Repeated(repeated))));
     }
     if reading.state().parts.transactions.is_full() {
@@ -188,7 +188,7 @@ fn prepare_intents(
 /// token was used for a different request.
 fn check_request_token(
     reading: &mut EvalReader<'_>,
-    home: Token,
+    home: KeyPosition,
     request: Option<&RequestToken>,
 ) -> Result<Option<DuplicateRequest>, WriteError> {
     let Some(request) = request else { return Ok(None) };
@@ -240,7 +240,7 @@ fn plan_all<'c, 't>(
 
 /// Returns whether the conflicting intent belongs to another attempt of the same request.
 fn is_own_request(reading: &mut EvalReader<'_>, write: &TransactionWrite, request: Option<&RequestToken>) -> bool {
-    let Ok(table) = reading.table_for(write.key().token()) else { return false };
+    let Ok(table) = reading.table_for(write.key().position()) else { return false };
     let intent = reading.intent(&item_row_key(table, write.key()));
     request.is_some() && intent.is_some_and(|intent| intent.request.as_ref() == request)
 }
@@ -275,18 +275,23 @@ impl Batch<'_, '_> {
 /// the wall clock may jump.
 fn remembered_request(
     reading: &mut EvalReader<'_>,
-    home: Token,
+    home: KeyPosition,
     request: &RequestToken,
 ) -> Result<Option<RememberedRequest>, ReadError> {
     // The rows under another partition's hash are in the same store, but this replica may see them in any state.
-    if !reading.state().tokens().contains(home) || stator_mutants::is(Mutant::ForgetRequestTokens) {
+    if !reading.state().span().contains(home) || stator_mutants::is(Mutant::ForgetRequestTokens) {
         return Ok(None);
     }
     reading.request(home, &request.token)
 }
 
 impl EvalContext<'_> {
-    fn remember_request(&self, request: &RequestToken, transaction: Option<TransactionId>, home: Token) -> PartChange {
+    fn remember_request(
+        &self,
+        request: &RequestToken,
+        transaction: Option<TransactionId>,
+        home: KeyPosition,
+    ) -> PartChange {
         let token = request.token.clone();
         let request = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
         PartChange::Transactions(TransactionChange::Remember { token, request, home })

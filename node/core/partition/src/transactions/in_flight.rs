@@ -7,7 +7,7 @@ use stator_commands::{
     EntryNumber,
     transactions::{CommitRecord, Decision, TransactionId},
 };
-use stator_item::Token;
+use stator_item::KeyPosition;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// An unapplied value, with the number of the log entry that carries it.
@@ -26,8 +26,8 @@ pub struct TransactionsInFlight {
     /// Commit records by transaction. `None` means that the record is being dropped.
     committed: BTreeMap<TransactionId, InFlight<Option<CommitRecord>>>,
     aborted: BTreeMap<TransactionId, EntryNumber>,
-    /// Request tokens, by the partition key hash of their transaction's first item and their text.
-    requests: BTreeMap<(Token, String), InFlight<RememberedRequest>>,
+    /// Request tokens, by the position of their transaction's first item and their text.
+    requests: BTreeMap<(KeyPosition, String), InFlight<RememberedRequest>>,
     /// The current values of the items on which this leader prepared intents. Kept even after the prepare is applied,
     /// so that committing the intent needs no second read.
     replaced: BTreeMap<Bytes, ReplacedItem>,
@@ -109,7 +109,7 @@ impl TransactionsInFlight {
     }
 
     /// Returns the unapplied record of a request token, if any.
-    pub fn request(&self, home: Token, token: &str) -> Option<&InFlight<RememberedRequest>> {
+    pub fn request(&self, home: KeyPosition, token: &str) -> Option<&InFlight<RememberedRequest>> {
         self.requests.get(&(home, token.to_owned()))
     }
 

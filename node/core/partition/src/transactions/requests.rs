@@ -1,6 +1,6 @@
 //! The request tokens of the transactions that this partition has committed.
 //!
-//! Each is a row next to the items, under the partition key hash of its transaction's first item. So it splits and
+//! Each is a row next to the items, at the position of its transaction's first item. So it splits and
 //! moves with that item, and takes no memory. The rows are not deleted one by one. They are written to the current one
 //! of three *generations*, and a generation is deleted as one range once all its tokens have expired. The third is a
 //! spare, for when a clock that was ahead keeps one from expiring.
@@ -10,7 +10,7 @@ use crate::{evaluate::EvalReader, keys::tag, parts::ApplyContext};
 use serde::{Deserialize, Serialize};
 use stator_commands::transactions::{REQUEST_AGE_MS_MAX, RequestToken};
 use stator_format::first_version;
-use stator_item::{IndexNumber, TableId, Token, key};
+use stator_item::{IndexNumber, KeyPosition, TableId, key};
 use stator_rows::{FamilyKind, ReadError, items::REQUEST_TOKENS};
 use std::collections::BTreeSet;
 
@@ -28,14 +28,15 @@ pub(crate) struct Requests {
 
 first_version!(1, Requests => "generations of request tokens", RememberedRequest => "request token");
 
-fn row_key(table: TableId, generation: IndexNumber, home: Token, token: &str) -> Vec<u8> {
-    let (mut row_key, _) = key::token_bounds(table, generation, home, home);
+fn row_key(table: TableId, generation: IndexNumber, home: KeyPosition, token: &str) -> Vec<u8> {
+    let (mut row_key, _) = key::token_bounds(table, generation, home.token(), home.token());
+    row_key.extend_from_slice(home.padded_key());
     row_key.extend_from_slice(token.as_bytes());
     row_key
 }
 
 /// Returns the keys of the rows that may have the request's token.
-pub(super) fn rows_needed(table: TableId, home: Token, request: Option<&RequestToken>) -> Vec<Vec<u8>> {
+pub(super) fn rows_needed(table: TableId, home: KeyPosition, request: Option<&RequestToken>) -> Vec<Vec<u8>> {
     let keys = |request: &RequestToken| REQUEST_TOKENS.map(|index| row_key(table, index, home, &request.token));
     request.into_iter().flat_map(keys).collect()
 }
@@ -57,7 +58,12 @@ impl Requests {
         now_ms.checked_sub(REQUEST_AGE_MS_MAX).filter(|before_ms| *oldest < before_ms / INTERVAL_MS)
     }
 
-    pub fn remember(&mut self, (home, token): (Token, &str), request: &RememberedRequest, at: &mut ApplyContext<'_>) {
+    pub fn remember(
+        &mut self,
+        (home, token): (KeyPosition, &str),
+        request: &RememberedRequest,
+        at: &mut ApplyContext<'_>,
+    ) {
         let row_key = row_key(at.progress.table, REQUEST_TOKENS[self.current], home, token);
         at.writes.put(FamilyKind::Items, row_key, stator_format::encode(request, 64));
         if self.intervals[self.current].insert(request.decided_ms / INTERVAL_MS) {
@@ -68,13 +74,13 @@ impl Requests {
     /// Expires the intervals that ended by `before_ms`. Once that has begun in the current generation, new tokens go to
     /// an empty one.
     pub fn forget(&mut self, before_ms: u64, at: &mut ApplyContext<'_>) {
-        let (table, tokens, mut is_current_expiring) = (at.progress.table, at.progress.tokens, false);
+        let (table, span, mut is_current_expiring) = (at.progress.table, at.progress.span, false);
         for (number, intervals) in self.intervals.iter_mut().enumerate() {
             let kept = intervals.split_off(&(before_ms / INTERVAL_MS));
             let has_expired = !std::mem::replace(intervals, kept).is_empty();
             is_current_expiring |= has_expired && number == self.current;
             if has_expired && intervals.is_empty() {
-                at.delete_items(key::token_bounds(table, REQUEST_TOKENS[number], tokens.first, tokens.last));
+                at.delete_items(span.bounds(table, REQUEST_TOKENS[number]));
             }
         }
         if is_current_expiring && let Some(empty) = self.intervals.iter().position(BTreeSet::is_empty) {
@@ -104,7 +110,7 @@ impl Requests {
 
 impl EvalReader<'_> {
     /// Returns the record of a request token whose transaction had its first item at `home`, unless it has expired.
-    pub fn request(&mut self, home: Token, token: &str) -> Result<Option<RememberedRequest>, ReadError> {
+    pub fn request(&mut self, home: KeyPosition, token: &str) -> Result<Option<RememberedRequest>, ReadError> {
         if let Some((request, entry)) = self.in_flight().transactions.request(home, token) {
             self.depend_on(*entry);
             return Ok(Some(request.clone()));

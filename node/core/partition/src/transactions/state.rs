@@ -43,6 +43,7 @@ pub(crate) const INTENTS_BYTES_MAX: usize = 64 << 20;
 
 /// A transaction that has state in this partition and still has to be completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(clippy::large_enum_variant, reason = "most are intents")]
 pub enum UnfinishedTransaction {
     /// The transaction has intents in this partition. `location` identifies one item with an intent, and `home`
     /// identifies the item whose partition stores the commit or abort decision.
@@ -160,7 +161,7 @@ impl Transactions {
         });
         let intents = self.of_transaction.iter().filter_map(move |(transaction, row_keys)| {
             let intent = self.open.intents.get(row_keys.first()?)?;
-            let location = ItemLocation { table, token: intent.key.token() };
+            let location = ItemLocation { table, position: intent.key.position() };
             Some(UnfinishedTransaction::Intent { transaction: *transaction, home: intent.home, location })
         });
         committed.chain(intents)
@@ -340,7 +341,7 @@ impl Part for Transactions {
     }
 
     fn split(&self, at: &Split) -> (Transactions, Transactions) {
-        (resize::half(self, at, |token| token < at.token), resize::half(self, at, |token| token >= at.token))
+        (resize::half(self, at, |key| key < at.position), resize::half(self, at, |key| key >= at.position))
     }
 
     fn merge(left: &Transactions, right: &Transactions, at: &Merge) -> Transactions {

@@ -28,7 +28,7 @@ use stator_commands::{
 use stator_item::{Timestamp, Token};
 use stator_rows::FamilyKind;
 
-pub(super) const HOME: ItemLocation = ItemLocation { table: TABLE, token: Token(5) };
+pub(super) const HOME: ItemLocation = ItemLocation { table: TABLE, position: Token(5).start() };
 
 pub(super) fn id(number: u128) -> TransactionId {
     TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
@@ -67,7 +67,7 @@ pub(super) fn prepare(number: u128, writes: Vec<TransactionWrite>, request: Opti
 }
 
 pub(super) fn commit(number: u128, prepared: Timestamp, request: Option<RequestToken>) -> Command {
-    let verdict = Verdict::Commit { prepared, participants: vec![HOME], request, home: HOME.token };
+    let verdict = Verdict::Commit { prepared, participants: vec![HOME], request, home: HOME.position };
     Command::Decide(Box::new(Decide { transaction: id(number), verdict }))
 }
 
@@ -304,7 +304,7 @@ fn first_commit_or_abort_decision_of_a_transaction_is_final() {
 /// Returns a command that executes the writes in `lines` and commits a transaction that other partitions prepared at
 /// the timestamp `prepared`.
 fn decide_with(number: u128, lines: &[&str], prepared: Timestamp, request: Option<RequestToken>) -> Command {
-    let participants = vec![ItemLocation { token: Token(7), ..HOME }];
+    let participants = vec![ItemLocation { position: Token(7).start(), ..HOME }];
     let others = Some(PreparedParticipants { transaction: id(number), prepared, participants });
     Command::TransactOne(Box::new(TransactOne { writes: writes(lines), request, others }))
 }

@@ -3,12 +3,11 @@
 use crate::{
     access::{Direction, FamilyKind, ReadError, ReadRows},
     expiry::{prefix, second_of_row, slices},
-    items::EXPIRIES,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::TokenRange;
-use stator_item::{Bounds, TableId, Token, key};
+use stator_catalog::KeySpan;
+use stator_item::{Bounds, TableId, Token};
 use std::ops::ControlFlow;
 
 /// An item that expired more than this many seconds ago (five years) is not deleted. "The item must have an expiration
@@ -60,15 +59,15 @@ pub struct DueItems {
 /// Finds up to about `at_most` items of a partition whose expiry time is within `window`.
 pub fn due(
     table: TableId,
-    tokens: TokenRange,
+    span: KeySpan,
     window: Window,
     at_most: usize,
     rows: &dyn ReadRows,
 ) -> Result<DueItems, ReadError> {
     let mut found = DueItems::default();
     let mut due_slices = Vec::new();
-    for slice in slices(tokens) {
-        let Some(second) = first_expiry_in_slice(table, slice, window.first_s, rows)? else { continue };
+    for slice in slices(span) {
+        let Some(second) = first_expiry_in_slice(table, &span, slice, window.first_s, rows)? else { continue };
         found.soonest_s = Some(found.soonest_s.map_or(second, |soonest: u64| soonest.min(second)));
         if second <= window.last_s {
             due_slices.push(slice);
@@ -77,7 +76,8 @@ pub fn due(
     let share = at_most.div_ceil(due_slices.len().max(1)).max(1);
     let share_bytes = KEY_BYTES_MAX / due_slices.len().max(1);
     for slice in due_slices {
-        let bounds = (prefix(table, slice, window.first_s), Some(prefix(table, slice, window.last_s + 1)));
+        let bounds =
+            (prefix(table, &span, slice, window.first_s), Some(prefix(table, &span, slice, window.last_s + 1)));
         let (mut taken, mut taken_bytes) = (0, 0);
         rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |row_key, _| {
             found.count += 1;
@@ -98,12 +98,13 @@ pub fn due(
 /// Returns the earliest expiry time at or after `from_s` in one key hash range (slice) of the expiry index.
 fn first_expiry_in_slice(
     table: TableId,
+    span: &KeySpan,
     slice: Token,
     from_s: u64,
     rows: &dyn ReadRows,
 ) -> Result<Option<u64>, ReadError> {
     let mut found = None;
-    let bounds: Bounds = (prefix(table, slice, from_s), key::token_bounds(table, EXPIRIES, slice, slice).1);
+    let bounds: Bounds = (prefix(table, span, slice, from_s), Some(prefix(table, span, slice, u64::MAX)));
     rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |row_key, _| {
         found = second_of_row(row_key);
         ControlFlow::Break(())

@@ -92,7 +92,7 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
         cluster.add_voters(&[1, 2, 3]).await;
         let table = cluster.table(spec("t"), 2).await;
         let (node, groups) = (cluster.node(1), cluster.partitions(table));
-        let written = node.catalog().routing().partition(table, key("a").token()).unwrap().clone();
+        let written = node.catalog().routing().partition(table, key("a").position()).unwrap().clone();
         let empty = *groups.iter().find(|group| **group != written.id).unwrap();
         cluster.move_leader(written.id, 2).await;
         cluster.move_leader(empty, 3).await;
@@ -101,8 +101,8 @@ fn node_reports_leadership_item_counts_and_digests_of_its_replicas() {
 
         let leaders = [(CATALOG, NodeId(1)), (written.id, NodeId(2)), (empty, NodeId(3))];
         assert_eq!(
-            node.partition_client().partition_of(table, key("a").token()).map(|partition| partition.tokens),
-            Some(written.tokens)
+            node.partition_client().partition_of(table, key("a").position()).map(|partition| partition.span),
+            Some(written.span)
         );
         let request = stator_balancer::report::LoadRequest { after: None, measure: false, split_bytes: 0 };
         for (partition, leader) in leaders {
@@ -168,7 +168,8 @@ fn node_lists_a_prepared_transaction_as_unfinished_until_it_is_aborted() {
         let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
         let transaction = TransactionId { start_ts: node.partition_client().new_start_ts(), number: 1 };
         let writes = vec![TransactionWrite::Check(Check { key: key("a"), options: Default::default() })];
-        let prepare = Prepare { transaction, home: ItemLocation { table, token: Token(0) }, writes, request: None };
+        let prepare =
+            Prepare { transaction, home: ItemLocation { table, position: Token(0).start() }, writes, request: None };
         submit(&node, table, prepare.into()).await.unwrap();
         assert_eq!(node.unfinished_transactions(), cluster.partitions(table));
         submit(&node, table, Finish { transaction, committed: None }.into()).await.unwrap();

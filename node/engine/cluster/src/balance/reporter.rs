@@ -2,12 +2,12 @@
 
 use crate::{host::Host, peer_requests::RESPONSE_TIMEOUT, reporting::led_partitions};
 use stator_balancer::{
-    cut,
+    cut::{self, Cuts},
     report::{DominantKey, LoadReport, LoadRequest, LogLoad, PartitionLoad, Rates, Resources},
 };
-use stator_catalog::TokenRange;
+use stator_catalog::{KeySpan, Resizes};
 use stator_environment::{Family, KeyRange};
-use stator_item::{IndexNumber, PartitionId, Token, key::token_bounds};
+use stator_item::{IndexNumber, KeyPosition, PartitionId, Token};
 use stator_partition::PartitionState;
 use stator_replica::{CountedLoad, Replica};
 use std::{collections::BTreeMap, time::Duration};
@@ -76,7 +76,9 @@ async fn build(host: &Host, request: LoadRequest) -> LoadReport {
 
 /// Measures a partition that this node leads. `before` is the last measurement, unless the leadership is new.
 async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_bytes: u64) -> Led {
-    let (now, tokens) = (host.deps.environment.clock.elapsed(), replica.description().tokens);
+    let now = host.deps.environment.clock.elapsed();
+    let splits_by_sort_key = Resizes(&host.client.copy.catalog()).splits_by_sort_key(replica.table_id());
+    let cuts = Cuts { span: replica.description().span, splits_by_sort_key };
     let CountedLoad { reads, writes, is_throttled, samples, frequent_key } = replica.take_load();
     let per_second = |count: u64| {
         let elapsed = now.saturating_sub(before?.counted_at);
@@ -94,7 +96,7 @@ async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_byt
     let size_cut = match before.map(|before| &before.load) {
         Some(known) if known.size_cut.is_some() && known.bytes - known.log.bytes == item_bytes => known.size_cut,
         _ if item_bytes > split_bytes => {
-            size_cut(host, replica, counts.iter().map(|count| count.index).collect()).await
+            size_cut(host, replica, cuts, counts.iter().map(|count| count.index).collect()).await
         }
         _ => None,
     };
@@ -102,20 +104,20 @@ async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_byt
         let key = if Token::of_all(&frequent_key) == token { frequent_key } else { Vec::new() };
         DominantKey { token, key }
     });
-    let load_cut = cut::by_load(tokens, &samples);
+    let load_cut = cuts.by_load(&samples);
     let bytes = item_bytes + log.bytes;
     Led { load: PartitionLoad { bytes, log, rates, is_throttled, size_cut, load_cut, dominant_key }, counted_at: now }
 }
 
 /// Finds the cut that halves the partition's items and local index entries. The size estimates may read the disk.
-async fn size_cut(host: &Host, replica: &Replica, indexes: Vec<IndexNumber>) -> Option<Token> {
-    let (rows, table, tokens) = (host.deps.rows.clone(), replica.table_id(), replica.description().tokens);
-    let bytes_of = move |range: TokenRange| {
+async fn size_cut(host: &Host, replica: &Replica, cuts: Cuts, indexes: Vec<IndexNumber>) -> Option<KeyPosition> {
+    let (rows, table) = (host.deps.rows.clone(), replica.table_id());
+    let bytes_of = move |range: KeySpan| {
         let of_index = |index: &IndexNumber| {
-            let (start, end) = token_bounds(table, *index, range.first, range.last);
+            let (start, end) = range.bounds(table, *index);
             rows.size(Family::Items, &KeyRange { start: start.into(), end: end.map(Into::into) })
         };
         indexes.iter().map(of_index).sum::<u64>()
     };
-    host.deps.environment.blocking(move || cut::by_size(tokens, bytes_of)).await.flatten()
+    host.deps.environment.blocking(move || cuts.by_size(bytes_of)).await.flatten()
 }

@@ -76,7 +76,7 @@ fn node_with_no_memory_budget_left_accepts_only_one_forwarded_transaction_at_a_t
             encode(&Forwarded { partition, request }, SECOND)
         };
         let prepare = |number, pk: &str| {
-            let home = ItemLocation { table, token: key(pk).token() };
+            let home = ItemLocation { table, position: key(pk).position() };
             let writes = vec![TransactionWrite::Delete(Delete { key: key(pk), options: Default::default() })];
             Command::from(Prepare { transaction: TransactionId { start_ts, number }, home, writes, request: None })
         };

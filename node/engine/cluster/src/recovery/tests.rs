@@ -211,7 +211,7 @@ async fn planned_resize(cluster: &mut TestCluster, partitions: u64) -> ResizePla
     let ids = cluster.partitions(cluster.catalog_only_table(spec("t"), partitions).await.id);
     let change = match ids[..] {
         [left, right] => ResizeChange::PlanMerge { left, right },
-        _ => ResizeChange::PlanSplit { partition: ids[0], epoch: 1, cut: Token(1 << 63) },
+        _ => ResizeChange::PlanSplit { partition: ids[0], epoch: 1, cut: Token(1 << 63).start() },
     };
     cluster.change(Change::Resize(change)).await;
     let catalog = cluster.catalog();
@@ -318,7 +318,9 @@ fn stored_replicas_list_a_split_source_as_retired_and_its_successors_as_complete
         cluster.add(&[1]).await;
         let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
         let source = cluster.partitions(table)[0];
-        cluster.change(Change::Resize(ResizeChange::PlanSplit { partition: source, epoch: 1, cut: Token(1) })).await;
+        cluster
+            .change(Change::Resize(ResizeChange::PlanSplit { partition: source, epoch: 1, cut: Token(1).start() }))
+            .await;
         let plan = Resizes(&cluster.catalog()).plan_of(source).unwrap().clone();
         assert!(stored_replicas(&node.host).unwrap().retired.is_empty());
         while crate::resize::execute(&node, &plan).await.is_err() {

@@ -18,7 +18,7 @@ const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 async fn send(node: &Node, table: TableId, pk: &str, command: Command) -> Result<Reply, Refusal> {
     node.partition_client()
-        .submit(table, key(pk).token(), command, Consistency::Strong, node.deadline(20 * SECOND))
+        .submit(table, key(pk).position(), command, Consistency::Strong, node.deadline(20 * SECOND))
         .await
 }
 
@@ -38,7 +38,7 @@ async fn plan_resize(cluster: &TestCluster, table: TableId) -> ResizePlan {
         [left, right] => ResizeChange::PlanMerge { left, right },
         ref all => {
             let epoch = cluster.catalog().partition(all[0]).unwrap().epoch;
-            ResizeChange::PlanSplit { partition: all[0], epoch, cut: Token(1 << 63) }
+            ResizeChange::PlanSplit { partition: all[0], epoch, cut: Token(1 << 63).start() }
         }
     };
     cluster.change(Change::Resize(change)).await;

@@ -5,16 +5,16 @@ use crate::partition_client::Deadline;
 use parking_lot::RwLock;
 use stator_catalog::{Catalog, PartitionDescription, Resizes};
 use stator_commands::Refusal;
-use stator_item::{PartitionId, TableId, Token};
+use stator_item::{KeyPosition, PartitionId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The addressee of a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
-    /// Whichever partition owns the token.
-    Token(TableId, Token),
-    /// This partition or, with `follow`, its descendant that owns that token. The first lookup sets the table.
-    Partition { id: PartitionId, table: Option<TableId>, follow: Option<Token> },
+    /// Whichever partition owns the position.
+    Owner(TableId, KeyPosition),
+    /// This partition or, with `follow`, its descendant that owns that position. The first lookup sets the table.
+    Partition { id: PartitionId, table: Option<TableId>, follow: Option<KeyPosition> },
 }
 
 impl Target {
@@ -49,12 +49,12 @@ impl KnownSuccessors {
 }
 
 impl Router {
-    /// Returns the partition that owns a token, as far as this node knows.
-    pub(super) fn owner_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+    /// Returns the partition that owns a position, as far as this node knows.
+    pub(super) fn owner_of(&self, table: TableId, position: KeyPosition) -> Option<Arc<PartitionDescription>> {
         let (catalog, known) = (self.client.copy.catalog(), self.successors.0.read());
-        let mut partition = catalog.routing().partition(table, token)?;
+        let mut partition = catalog.routing().partition(table, position)?;
         while let Some(successor) =
-            known.get(&partition.id).and_then(|all| all.iter().find(|one| one.tokens.contains(token)))
+            known.get(&partition.id).and_then(|all| all.iter().find(|one| one.span.contains(position)))
         {
             partition = successor;
         }
@@ -63,8 +63,8 @@ impl Router {
 
     pub(super) fn lookup(&self, target: &mut Target) -> Option<Arc<PartitionDescription>> {
         match target {
-            Target::Token(table, token) | Target::Partition { table: Some(table), follow: Some(token), .. } => {
-                self.owner_of(*table, *token)
+            Target::Owner(table, position) | Target::Partition { table: Some(table), follow: Some(position), .. } => {
+                self.owner_of(*table, *position)
             }
             Target::Partition { id, table, .. } => {
                 let catalog = self.client.copy.catalog();
@@ -92,7 +92,7 @@ impl Router {
         self.lookup(target).ok_or_else(|| match *target {
             Target::Partition { table: None, follow: Some(_), .. } => Refusal::StaleEpoch { current: 0 },
             Target::Partition { follow: None, .. } => Refusal::Retired { successors: Vec::new() },
-            Target::Token(..) | Target::Partition { .. } => Refusal::NoSuchTable,
+            Target::Owner(..) | Target::Partition { .. } => Refusal::NoSuchTable,
         })
     }
 }

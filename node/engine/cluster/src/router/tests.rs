@@ -5,6 +5,7 @@ use stator_commands::{
     items::{Delete, GetReply},
     transactions::{CommitRecord, Decide, Decision, GetDecision, IntentRead, ItemLocation, TransactionId},
 };
+use stator_item::KeyPosition;
 
 /// Returns node 5, whose catalog copy lags, and a table hosted on nodes 2 to 4. The test scripts the replies of those
 /// nodes.
@@ -94,8 +95,10 @@ fn write_that_times_out_and_then_finds_log_full_has_unknown_outcome() {
         for full in [Refusal::ChangeLogFull, Refusal::StreamFull] {
             cluster.network.script([vec![Delivery::Lost], vec![refused(full); 1_000]].concat());
             let deadline = node.deadline(3 * SECOND);
-            let outcome =
-                node.partition_client().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
+            let outcome = node
+                .partition_client()
+                .submit(table, KeyPosition::MIN, write("a"), Consistency::Strong, deadline)
+                .await;
             assert_eq!(outcome, Err(Refusal::DeadlinePassed));
         }
     });
@@ -108,7 +111,7 @@ fn write_that_may_have_been_applied_reports_a_timeout_if_its_table_is_then_delet
         prepared: Timestamp::default(),
         participants: Vec::new(),
         request: None,
-        home: Token::MIN,
+        home: KeyPosition::MIN,
     });
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
@@ -158,7 +161,7 @@ fn command_rejected_as_too_old_gets_a_new_start_timestamp_only_if_resending_is_s
         cluster.network.script(too_old(1));
         assert_eq!(
             partition_client
-                .submit_with_start_ts(table, Token(0), get("a"), start_ts, node.deadline(LONG_TIMEOUT))
+                .submit_with_start_ts(table, KeyPosition::MIN, get("a"), start_ts, node.deadline(LONG_TIMEOUT))
                 .await,
             Err(Refusal::TooOld)
         );
@@ -184,7 +187,7 @@ fn commands_go_to_last_known_leader_or_else_to_each_member_in_turn() {
     use Consistency::{Eventual, Strong};
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
-        let partition = node.catalog().routing().partition(table, Token(0)).unwrap().clone();
+        let partition = node.catalog().routing().partition(table, KeyPosition::MIN).unwrap().clone();
         for (consistency, refusals, expected_calls, leader) in [
             (Eventual, vec![unavailable()], vec![2, 3], 2),
             (Strong, vec![unavailable(), not_leader(None)], vec![2, 3, 4], 4),
@@ -195,7 +198,7 @@ fn commands_go_to_last_known_leader_or_else_to_each_member_in_turn() {
         ] {
             cluster.network.script([refusals, vec![done()]].concat());
             node.partition_client()
-                .submit(table, Token(0), get("a"), consistency, node.deadline(LONG_TIMEOUT))
+                .submit(table, KeyPosition::MIN, get("a"), consistency, node.deadline(LONG_TIMEOUT))
                 .await
                 .unwrap();
             assert_eq!(
@@ -206,7 +209,7 @@ fn commands_go_to_last_known_leader_or_else_to_each_member_in_turn() {
         }
         cluster.network.script([done()]);
         node.partition_client()
-            .submit(table, Token(0), GetLatestStartTs.into(), Eventual, node.deadline(LONG_TIMEOUT))
+            .submit(table, KeyPosition::MIN, GetLatestStartTs.into(), Eventual, node.deadline(LONG_TIMEOUT))
             .await
             .unwrap();
         assert_eq!(
@@ -229,8 +232,10 @@ fn retries_back_off_and_stop_at_the_deadline() {
         ] {
             cluster.network.script(vec![delivery; 1_000]);
             let deadline = node.deadline(ms(within));
-            let outcome =
-                node.partition_client().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
+            let outcome = node
+                .partition_client()
+                .submit(table, KeyPosition::MIN, write("a"), Consistency::Strong, deadline)
+                .await;
             assert_eq!(outcome, Err(refusal));
             assert!(
                 (deadline.0 - cluster.settings.retry_delay_max..=deadline.0).contains(&cluster.network.clock.elapsed())
@@ -261,7 +266,7 @@ fn slow_forwarded_read_is_not_retried_while_its_target_keeps_sending_large_repli
         cluster.network.script([Delivery::Lost, done()]);
         let deadline = node.deadline(cluster.settings.attempt_timeout + ms(100));
         assert_eq!(
-            node.partition_client().submit(table, Token(0), get("a"), Consistency::Strong, deadline).await,
+            node.partition_client().submit(table, KeyPosition::MIN, get("a"), Consistency::Strong, deadline).await,
             Ok(Reply::Done)
         );
     });
@@ -292,7 +297,9 @@ fn node_refreshes_its_outdated_catalog_instead_of_rejecting_a_request() {
         assert_eq!(status("new").await, Ok(None));
         let newer = cluster.catalog_only_table(spec("newer"), 1).await.id;
         assert_eq!(
-            partition_client.submit(newer, Token(0), get("a"), Consistency::Strong, node.deadline(SECOND)).await,
+            partition_client
+                .submit(newer, KeyPosition::MIN, get("a"), Consistency::Strong, node.deadline(SECOND))
+                .await,
             Err(Refusal::DeadlinePassed)
         );
 
@@ -333,12 +340,12 @@ fn follower_forwards_eventually_consistent_reads_to_the_leader_only_if_throttlin
             cluster.replica_settings.throttling = throttling;
             cluster.add(&[1, 2, 3]).await;
             let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(2));
-            let partition = node.catalog().routing().partition(table, Token(0)).unwrap().clone();
+            let partition = node.catalog().routing().partition(table, KeyPosition::MIN).unwrap().clone();
             cluster.move_leader(partition.id, 3).await;
             assert_eq!(node.locator().probable_leader(&partition), NodeId(3));
             cluster.network.take(Some);
             node.partition_client()
-                .submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(LONG_TIMEOUT))
+                .submit(table, KeyPosition::MIN, get("a"), Consistency::Eventual, node.deadline(LONG_TIMEOUT))
                 .await
                 .unwrap();
             assert_eq!(sent(cluster, |to, _| to), expected_calls);
@@ -363,7 +370,7 @@ fn follower_without_known_leader_forwards_eventual_reads() {
         let node = cluster.node(2);
         let read = node
             .partition_client()
-            .submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(5 * SECOND))
+            .submit(table, KeyPosition::MIN, get("a"), Consistency::Eventual, node.deadline(5 * SECOND))
             .await;
         assert!(matches!(read, Ok(Reply::Get(GetReply { item: Some(_), .. }))), "{read:?}");
     });
@@ -415,7 +422,7 @@ fn read_of_a_locked_item_returns_the_new_value_only_if_the_transaction_committed
     let aborted = Ok(Reply::Decided(Decision::Aborted));
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
-        let home = ItemLocation { table: node.catalog().table("other").unwrap().id, token: Token(0) };
+        let home = ItemLocation { table: node.catalog().table("other").unwrap().id, position: KeyPosition::MIN };
         let intent = |number, old, new| {
             Ok(Reply::Intended(Box::new(IntentRead {
                 transaction: transaction(number),
@@ -464,7 +471,7 @@ fn router_knows_the_table_of_a_successor_that_the_catalog_copy_lacks() {
     run_test(async |cluster| {
         let (node, table) = remote_table(cluster).await;
         let (catalog, id) = (node.catalog(), PartitionId(1_000));
-        let source = catalog.routing().partition(table, Token::MIN).unwrap();
+        let source = catalog.routing().partition(table, KeyPosition::MIN).unwrap();
         assert_eq!([source.id, id].map(|one| node.router.table_of(one)), [Some(table), None]);
         let mut successor = PartitionDescription::clone(source);
         successor.id = id;

@@ -28,7 +28,8 @@ fn long_push_is_not_repeated_when_the_leadership_moves() {
         sleep(SECOND).await;
         let (old, table) =
             (cluster.leader(OUTBOX), cluster.nodes.node(1).catalog().system_table(SystemTable::MESSAGES).unwrap().id);
-        let partition = cluster.nodes.node(old).catalog().routing().partition(table, OUTBOX.token).unwrap().clone();
+        let partition =
+            cluster.nodes.node(old).catalog().routing().partition(table, OUTBOX.token.start()).unwrap().clone();
         let next = partition.members.iter().find(|member| member.node.0 != old).unwrap();
         let group = cluster.nodes.node(old).locator().group(partition.id).unwrap();
         group.transfer(next.replica, TIMEOUT).await.unwrap();

@@ -11,7 +11,7 @@ impl Cluster {
     fn partition(&self, entity: EntityId) -> Arc<PartitionDescription> {
         let catalog = self.nodes.node(1).catalog();
         let table = catalog.system_table(SystemTable::MESSAGES).unwrap().id;
-        catalog.routing().partition(table, entity.token).unwrap().clone()
+        catalog.routing().partition(table, entity.token.start()).unwrap().clone()
     }
 
     async fn resize(&self, change: ResizeChange) {
@@ -23,8 +23,12 @@ impl Cluster {
 
     async fn split(&self) {
         let partition = self.partition(QUEUE);
-        self.resize(ResizeChange::PlanSplit { partition: partition.id, epoch: partition.epoch, cut: NEIGHBOUR.token })
-            .await;
+        self.resize(ResizeChange::PlanSplit {
+            partition: partition.id,
+            epoch: partition.epoch,
+            cut: NEIGHBOUR.token.start(),
+        })
+        .await;
     }
 }
 
@@ -91,7 +95,7 @@ fn successors_enforce_the_quota_before_the_catalog_has_finished_their_split() {
     run_with(1, Settings { quota_bytes: 1_000_000, ..Settings::default() }, async |cluster| {
         cluster.append(QUEUE, [pulled(vec![0; 2_000_000])]).await;
         let (node, source) = (cluster.nodes.node(1), cluster.partition(QUEUE));
-        let split = ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut: NEIGHBOUR.token };
+        let split = ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut: NEIGHBOUR.token.start() };
         node.change(Change::Resize(split), node.deadline(TIMEOUT)).await.unwrap();
         // Only the last step of a split needs the catalog's group.
         node.locator().group(stator_item::PartitionId::CATALOG).unwrap().close().await;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::*;
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_consensus::StateMachine;
 
 #[tokio::test(start_paused = true)]
@@ -39,7 +39,7 @@ async fn stored_partitions_lists_each_partition_once_and_skips_the_catalog() {
 #[tokio::test(start_paused = true)]
 async fn offline_check_compares_an_index_with_its_table_across_all_locally_stored_partitions() {
     let node = Node::standalone(1);
-    let halves = |rows, id| [0, 1].map(|half| partition_of(rows, id + half, TokenRange::slice(half, 2)));
+    let halves = |rows, id| [0, 1].map(|half| partition_of(rows, id + half, KeySpan::slice(half, 2)));
     let open = |partition| {
         let machine = node.machine(&partition);
         apply(&machine, indexed(2));
@@ -47,7 +47,7 @@ async fn offline_check_compares_an_index_with_its_table_across_all_locally_store
     };
     let sources = halves(TABLE, 20).map(open);
     let receivers = [halves(INDEXES[0], 10), halves(INDEXES[1], 30)].concat().into_iter().map(open).collect::<Vec<_>>();
-    let half_of = |name: &String| usize::from(TokenRange::slice(1, 2).contains(key(name).token()));
+    let half_of = |name: &String| usize::from(KeySpan::slice(1, 2).contains(key(name).position()));
     let names: Vec<_> = (0..10).map(|number| format!("a{number}")).collect();
     names.iter().for_each(|name| apply(&sources[half_of(name)], put(name, 1)));
     for receiver in &receivers {

@@ -1,6 +1,6 @@
 //! Estimates from the sampled requests how a replica's load is distributed over the token space.
 
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_item::Token;
 
 /// The number of equal ranges into which the heat map divides the token space.
@@ -40,23 +40,22 @@ impl Distribution {
     }
 
     /// Ends the interval, and divides its `load` in proportion to the samples. Load without a known key is spread
-    /// evenly over `tokens`.
-    pub fn take(&mut self, load: u64, tokens: TokenRange) -> LoadByToken {
+    /// evenly over `span`.
+    pub fn take(&mut self, load: u64, span: KeySpan) -> LoadByToken {
         self.is_taken = true;
         let with_key: f64 = self.by_range.iter().copied().map(f64::from).sum();
         let without_key = if with_key > 0.0 { f64::from(self.without_key) } else { 1.0 };
         let scale = load as f64 / (with_key + without_key);
         std::array::from_fn(|range| {
-            ((f64::from(self.by_range[range]) + without_key * share_in_range(tokens, range)) * scale) as f32
+            ((f64::from(self.by_range[range]) + without_key * share_in_range(span, range)) * scale) as f32
         })
     }
 }
 
-/// Returns the fraction of `tokens` that lies in a range of the heat map.
-fn share_in_range(tokens: TokenRange, range: usize) -> f64 {
-    let range = TokenRange::slice(range as u64, HEAT_MAP_RANGES as u64);
-    let length = |first: Token, last: Token| last.0.checked_sub(first.0).map_or(0.0, |span| span as f64 + 1.0);
-    length(tokens.first.max(range.first), tokens.last.min(range.last)) / length(tokens.first, tokens.last).max(1.0)
+/// Returns the fraction of the tokens of `span` that lies in a range of the heat map.
+fn share_in_range(span: KeySpan, range: usize) -> f64 {
+    let range = KeySpan::slice(range as u64, HEAT_MAP_RANGES as u64);
+    span.intersection(&range).map_or(0.0, |shared| shared.token_count() as f64 / span.token_count() as f64)
 }
 
 #[cfg(test)]
@@ -69,20 +68,20 @@ mod tests {
 
     #[test]
     fn take_puts_a_hot_key_in_one_range_and_spreads_scans_over_the_partition() {
-        let (mut distribution, tokens) = (Distribution::default(), TokenRange::slice(31, 32));
-        assert_eq!(loaded_ranges(distribution.take(8, tokens)), [(62, 4.0), (63, 4.0)]);
+        let (mut distribution, span) = (Distribution::default(), KeySpan::slice(31, 32));
+        assert_eq!(loaded_ranges(distribution.take(8, span)), [(62, 4.0), (63, 4.0)]);
         distribution.add(Some(Token(u64::MAX)), 6);
         distribution.add(None, 2);
-        assert_eq!(loaded_ranges(distribution.take(80, tokens)), [(62, 10.0), (63, 70.0)]);
+        assert_eq!(loaded_ranges(distribution.take(80, span)), [(62, 10.0), (63, 70.0)]);
     }
 
     #[test]
     fn take_uses_the_previous_samples_only_if_the_interval_has_none() {
         let mut distribution = Distribution::default();
         distribution.add(Some(Token(0)), 1);
-        assert_eq!(loaded_ranges(distribution.take(16, TokenRange::ALL)), [(0, 16.0)]);
-        assert_eq!(loaded_ranges(distribution.take(2, TokenRange::ALL)), [(0, 2.0)]);
+        assert_eq!(loaded_ranges(distribution.take(16, KeySpan::ALL)), [(0, 16.0)]);
+        assert_eq!(loaded_ranges(distribution.take(2, KeySpan::ALL)), [(0, 2.0)]);
         distribution.add(Some(Token(1 << RANGE_BITS)), 1);
-        assert_eq!(loaded_ranges(distribution.take(16, TokenRange::ALL)), [(1, 16.0)]);
+        assert_eq!(loaded_ranges(distribution.take(16, KeySpan::ALL)), [(1, 16.0)]);
     }
 }

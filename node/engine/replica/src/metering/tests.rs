@@ -22,7 +22,7 @@ fn meters() -> Arc<Meters> {
 /// Returns the throttle for one of an index's two partitions, which this node has led since time zero.
 fn half(meters: &Arc<Meters>, index: TableId, number: u64) -> Metering {
     let metering = Metering::new(meters.clone(), PartitionId(number), index);
-    metering.lead(TokenRange::slice(number, 2), Duration::ZERO);
+    metering.lead(KeySpan::slice(number, 2), Duration::ZERO);
     metering
 }
 

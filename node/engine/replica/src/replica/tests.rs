@@ -31,10 +31,10 @@ fn until_second(last_s: u64) -> Window {
 
 #[tokio::test(start_paused = true)]
 async fn replica_reports_its_table_token_range_and_description() {
-    let partition = partition_of(TABLE, 8, TokenRange::slice(1, 3));
+    let partition = partition_of(TABLE, 8, KeySpan::slice(1, 3));
     let host = Setup { partition: partition.clone(), ..Setup::default() }.single_voter().await;
-    assert_eq!((host.replica.table_id(), host.replica.tokens()), (TABLE, partition.tokens));
-    assert_eq!(host.replica.location(), ItemLocation { table: TABLE, token: partition.tokens.first });
+    assert_eq!((host.replica.table_id(), host.replica.span()), (TABLE, partition.span));
+    assert_eq!(host.replica.location(), ItemLocation { table: TABLE, position: partition.span.first });
     let stored = |id| StoredReplica::read(&*host.node.disk, id, Claim::None).unwrap().map(|stored| stored.claim);
     assert_eq!((stored(partition.id), stored(PARTITION)), (Some(Claim::Active(ItemRange::of(&partition))), None));
 }
@@ -95,8 +95,7 @@ async fn replicas_have_the_same_digest_when_they_have_the_same_rows() {
 #[tokio::test(start_paused = true)]
 async fn removing_a_partition_durably_deletes_all_its_rows_and_no_others() {
     let node = Node::standalone(1);
-    let [before, removed, after] =
-        [0, 1, 2].map(|number| partition_of(TABLE, 6 + number, TokenRange::slice(number, 3)));
+    let [before, removed, after] = [0, 1, 2].map(|number| partition_of(TABLE, 6 + number, KeySpan::slice(number, 3)));
     fill(&node, &before, "a");
     fill(&node, &after, "a");
     let others = node.disk.all_rows();

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{StoredReplica, state_machine::PartitionStateMachine, testing::*};
-use stator_catalog::{PartitionDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription};
 use stator_consensus::{Digest, StateMachine};
 use std::sync::atomic::Ordering;
 
@@ -19,7 +19,7 @@ fn chunks(source: &dyn SnapshotSource, bytes_max: usize) -> Vec<Bytes> {
 
 /// Returns one of three partitions with consecutive ids and adjacent key ranges.
 fn third(number: u64) -> PartitionDescription {
-    partition_of(TABLE, PARTITION.0 - 1 + number, TokenRange::slice(number, 3))
+    partition_of(TABLE, PARTITION.0 - 1 + number, KeySpan::slice(number, 3))
 }
 
 fn install(receiver: &PartitionStateMachine, source: &dyn SnapshotSource, bytes_max: usize) {
@@ -101,7 +101,7 @@ async fn snapshot_replaces_the_whole_partition_and_leaves_adjacent_ones_unchange
         if has_state {
             // Give the receiving replica more change log records and applied log entries than the snapshot has.
             let name =
-                (0..).map(|number| format!("more{number}")).find(|name| third(1).tokens.contains(key(name).token()));
+                (0..).map(|number| format!("more{number}")).find(|name| third(1).span.contains(key(name).position()));
             apply(&receiver, transact(put(&name.unwrap(), 1), token("more", 1)));
         }
         receiver.shared.due.no_expiry_before_s.store(u64::MAX, Ordering::Release);

@@ -14,7 +14,7 @@ use stator_commands::{
 };
 use stator_consensus::{Committed, LogPosition, StateMachine};
 use stator_environment::MaxReadTier;
-use stator_item::{IndexNumber, Timestamp, key::row_key_token};
+use stator_item::{IndexNumber, Timestamp, key::row_key_position};
 use stator_partition::{Attempt, Base, Call, Entry, Now, Overlay, Pack, codec, evaluate};
 
 pub(crate) const TERM: u64 = 4;
@@ -64,7 +64,7 @@ pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) 
     apply(&machine, TableDescription { local_indexes, ..streamed(expiring(indexed(1))) });
     apply(&machine, replicate(1));
     let names = (0..).map(|number| format!("{prefix}{number}"));
-    let names: Vec<_> = names.filter(|name| partition.tokens.contains(key(name).token())).take(4).collect();
+    let names: Vec<_> = names.filter(|name| partition.span.contains(key(name).position())).take(4).collect();
     names[..3].iter().for_each(|name| apply(&machine, put(name, 50)));
     apply(&machine, transact(put(&names[3], 50), token(prefix, 1)));
     apply(&machine, Delete { key: key(&names[0]), options: Default::default() });
@@ -77,8 +77,8 @@ pub(crate) fn deliver(source: &PartitionStateMachine, receiver: &PartitionDescri
     let command = Command::from(ReadFeed { index: receiver.table, after: None, backfill: None, bytes_max: 1 << 30 });
     let read = state.for_strong_read(&command).read(&command, &ViewedRows(source.shared.rows.view().unwrap()));
     let Ok(Ok(Reply::Feed(mut feed))) = read else { panic!("{read:?}") };
-    feed.changes.retain(|row| receiver.tokens.contains(row_key_token(&row.key).unwrap().1));
-    let (index, source, page) = (receiver.table, state.tokens(), Vec::new());
+    feed.changes.retain(|row| receiver.span.contains(row_key_position(&row.key).unwrap().1));
+    let (index, source, page) = (receiver.table, state.span(), Vec::new());
     Delivery {
         index,
         source,

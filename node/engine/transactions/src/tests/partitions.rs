@@ -4,7 +4,7 @@
 use super::without_message;
 use crate::{Coordinator, WriteOutcome};
 use parking_lot::Mutex;
-use stator_catalog::{Catalog, PartitionDescription, TokenRange};
+use stator_catalog::{Catalog, KeySpan, PartitionDescription};
 use stator_cluster::{ChangeError, Consistency, Deadline};
 use stator_commands::{
     Command, Refusal, Reply,
@@ -15,7 +15,7 @@ use stator_commands::{
     },
 };
 use stator_environment::Clock;
-use stator_item::{Key, KeyPart, PartitionId, TableId, Timestamp, Token};
+use stator_item::{Key, KeyPart, KeyPosition, PartitionId, TableId, Timestamp, Token};
 use stator_testkit::{TestClock, environment};
 use stator_testkit_cluster::{FakeCluster, PartitionRequest, Partitions};
 use std::{
@@ -34,8 +34,8 @@ const COMMAND_LATENCY: Duration = Duration::from_millis(1);
 
 const ONE: TableId = TableId(100);
 const OTHER: TableId = TableId(101);
-const LOWER: TokenRange = TokenRange { first: Token(0), last: Token(u64::MAX / 2) };
-const UPPER: TokenRange = TokenRange { first: Token(u64::MAX / 2 + 1), last: Token(u64::MAX) };
+const LOWER: KeySpan = KeySpan::of_tokens(Token(0), Token(u64::MAX / 2));
+const UPPER: KeySpan = KeySpan::of_tokens(Token(u64::MAX / 2 + 1), Token(u64::MAX));
 
 pub const fn at(wall_ms: u64) -> Timestamp {
     Timestamp { wall_ms, counter: 0, node: 0 }
@@ -50,9 +50,9 @@ pub fn prepared_in(partition: char) -> Timestamp {
     })
 }
 
-fn partition_of(ItemLocation { table, token }: ItemLocation) -> char {
+fn partition_of(ItemLocation { table, position }: ItemLocation) -> char {
     match table {
-        ONE if LOWER.contains(token) => 'a',
+        ONE if LOWER.contains(position) => 'a',
         ONE => 'b',
         _ => 'c',
     }
@@ -62,9 +62,10 @@ fn partition_of(ItemLocation { table, token }: ItemLocation) -> char {
 pub fn items(layout: &str) -> impl Iterator<Item = (ItemLocation, Key)> {
     let mut keys = (0..).map(|number: u32| Key { hash: KeyPart::String(number.to_string()), range: None });
     layout.chars().map(move |partition| {
-        let key =
-            keys.find(|key| UPPER.contains(key.token()) == (partition == 'b')).expect("the key iterator is infinite");
-        (ItemLocation { table: if partition == 'c' { OTHER } else { ONE }, token: key.token() }, key)
+        let key = keys
+            .find(|key| UPPER.contains(key.position()) == (partition == 'b'))
+            .expect("the key iterator is infinite");
+        (ItemLocation { table: if partition == 'c' { OTHER } else { ONE }, position: key.position() }, key)
     })
 }
 
@@ -201,9 +202,9 @@ impl FakePartitions {
 
 impl Partitions for FakePartitions {
     async fn answer(&self, request: PartitionRequest) -> Result<Reply, Refusal> {
-        let PartitionRequest { table, token, command, consistency, start_ts, deadline, .. } = request;
+        let PartitionRequest { table, position, command, consistency, start_ts, deadline, .. } = request;
         assert_eq!(consistency, Consistency::Strong);
-        let location = ItemLocation { table, token };
+        let location = ItemLocation { table, position };
         let (name, default_reply) = default_reply(partition_of(location), &command);
         let behavior = {
             let mut state = self.state.lock();
@@ -230,8 +231,14 @@ impl Partitions for FakePartitions {
         at(NOW_MS + state.start_ts_count)
     }
 
-    fn by_token(&self, _catalog: &Catalog, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
-        (!self.state.lock().is_unrouted).then(|| described(PartitionId(2 * table.0 + u64::from(UPPER.contains(token)))))
+    fn by_position(
+        &self,
+        _catalog: &Catalog,
+        table: TableId,
+        position: KeyPosition,
+    ) -> Option<Arc<PartitionDescription>> {
+        (!self.state.lock().is_unrouted)
+            .then(|| described(PartitionId(2 * table.0 + u64::from(UPPER.contains(position)))))
     }
 
     fn by_id(&self, _catalog: &Catalog, id: PartitionId) -> Option<Arc<PartitionDescription>> {
@@ -241,8 +248,8 @@ impl Partitions for FakePartitions {
 
 /// Returns a partition by its id, which is twice its table's id, plus 1 for the upper half.
 fn described(id: PartitionId) -> Arc<PartitionDescription> {
-    let (table, tokens) = (TableId(id.0 / 2), if id.0.is_multiple_of(2) { LOWER } else { UPPER });
-    Arc::new(PartitionDescription { id, table, tokens, epoch: 1, members: Vec::new() })
+    let (table, span) = (TableId(id.0 / 2), if id.0.is_multiple_of(2) { LOWER } else { UPPER });
+    Arc::new(PartitionDescription { id, table, span, epoch: 1, members: Vec::new() })
 }
 
 /// Returns a command's name in the trace, and its default reply.

@@ -54,7 +54,7 @@ async fn single_partition_transaction_records_its_request_token_before_writing()
         let table = known_system_table(&*partitions.cluster(), SystemTable::RequestTokens)
             .expect("the claim should have created the request token table");
         let claim = partitions.sent("claim").remove(0);
-        assert_eq!((claim.location, claim.command), (ItemLocation { table, token: put.key.token() }, put.into()));
+        assert_eq!((claim.location, claim.command), (ItemLocation { table, position: put.key.position() }, put.into()));
     }
 }
 
@@ -98,7 +98,7 @@ async fn transaction_prepares_all_partitions_if_prepare_and_commit_do_not_fit_in
         > forget a";
     assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace.to_owned()));
     let participants = locations(&writes, &[0, 1, 2, 3, 4]);
-    let home = writes[0].location.token;
+    let home = writes[0].location.position;
     let verdict = Verdict::Commit { prepared: prepared_in('a'), participants, request: request(), home };
     assert_eq!(commands(&partitions, "commit"), [Decide { transaction: transaction(&partitions), verdict }.into()]);
 }

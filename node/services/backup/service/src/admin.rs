@@ -162,7 +162,7 @@ impl Backups {
         let (mut copied, mut all, mut bytes) = (0.0, 0.0, 0);
         for (partition, status) in statuses {
             let (cursor, first, last) =
-                (status.chains.get(&backup.chain)?, partition.tokens.first.0, partition.tokens.last.0);
+                (status.chains.get(&backup.chain)?, partition.span.first.token().0, partition.span.last.token().0);
             let token = match &cursor.base_snapshot {
                 BaseSnapshotProgress::UpTo(key) => key.first_chunk().map_or(first, |token| u64::from_be_bytes(*token)),
                 BaseSnapshotProgress::Done { .. } => last,

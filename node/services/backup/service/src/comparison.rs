@@ -13,7 +13,7 @@ use stator_commands::{
     Refusal,
     archive::{BaseSnapshotPage, ReadBaseSnapshot},
 };
-use stator_item::{TableId, Token};
+use stator_item::{KeyPosition, TableId};
 use std::collections::BTreeMap;
 
 const PAGE_BYTES: u64 = 256 * 1024;
@@ -110,22 +110,28 @@ impl Archive {
     /// Reads a page of items after the key `after`. Also returns the key up to which the page is complete, or `None` at
     /// the end of the table.
     async fn page(&self, table: TableId, after: Bytes) -> Result<(BaseSnapshotPage, Option<Bytes>), ArchiveError> {
-        let token = Token(after.first_chunk().map_or(0, |token| u64::from_be_bytes(*token)));
+        let mut position = KeyPosition::from_bytes(&after);
         let (read, deadline) = (ReadBaseSnapshot { after, bytes_max: PAGE_BYTES }, self.deadline());
-        // Address the partition by id, because the page ends with its range.
-        let (page, tokens) = loop {
-            let partition = self.partition_client.partition_of(table, token).ok_or(Refusal::NoSuchTable)?;
-            match self.partition_client.ask_partition(partition.id, read.clone(), deadline).await {
+        // Address the partition by id, because the page ends with its span.
+        let (page, next) = loop {
+            let partition = self.partition_client.partition_of(table, position).ok_or(Refusal::NoSuchTable)?;
+            let page = match self.partition_client.ask_partition(partition.id, read.clone(), deadline).await {
                 Err(Refusal::Retired { .. })
-                    if self.partition_client.partition_of(table, token).is_none_or(|now| now.id != partition.id) => {}
-                page => break (page?, partition.tokens),
+                    if self.partition_client.partition_of(table, position).is_none_or(|now| now.id != partition.id) =>
+                {
+                    continue;
+                }
+                page => page?,
+            };
+            match partition.span.last.next() {
+                Some(next) if page.rows.is_empty() && !next.is_token_start() => position = next,
+                next => break (page, next),
             }
         };
+        // A token alone sorts before every row key of the next partition, but a cut inside a token may be a row key.
         let end = match page.rows.last() {
-            Some(last) if !page.is_last => Some(last.key.clone()),
-            // End the range at the next partition's first partition key hash. Row keys start with that hash, so the
-            // hash alone sorts before every row key of the next partition.
-            Some(_) | None => tokens.last.0.checked_add(1).map(|next| Bytes::copy_from_slice(&next.to_be_bytes())),
+            Some(last) if !page.is_last || next.is_some_and(|next| !next.is_token_start()) => Some(last.key.clone()),
+            Some(_) | None => next.map(|next| next.to_bytes().into()),
         };
         Ok((page, end))
     }

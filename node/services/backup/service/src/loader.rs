@@ -9,7 +9,7 @@ use stator_commands::{
     Refusal,
     archive::{DescribeArchive, FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal},
 };
-use stator_item::{Key, TableId, Token};
+use stator_item::{Key, KeyPosition, TableId};
 use stator_mutants::{Mutant, first_only, is};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -35,10 +35,10 @@ impl Loader {
     /// use the encoding of `stator_item::row` and are not validated.
     pub async fn write(&self, items: Vec<(Key, Bytes)>) -> Result<(), ArchiveError> {
         let catalog = self.archive.tables.catalog();
-        let mut by_partition: BTreeMap<Token, Vec<SizedFill>> = BTreeMap::new();
+        let mut by_partition: BTreeMap<KeyPosition, Vec<SizedFill>> = BTreeMap::new();
         for (key, item) in items {
-            let partition = catalog.routing().partition(self.table.id, key.token()).ok_or(Refusal::NoSuchTable)?;
-            let fills = by_partition.entry(partition.tokens.first).or_default();
+            let partition = catalog.routing().partition(self.table.id, key.position()).ok_or(Refusal::NoSuchTable)?;
+            let fills = by_partition.entry(partition.span.first).or_default();
             match fills.last_mut() {
                 Some((items, bytes)) if items.len() < FILL_ITEMS_MAX && *bytes + item.len() <= FILL_BYTES_MAX => {
                     *bytes += item.len();
@@ -50,15 +50,15 @@ impl Loader {
                 }
             }
         }
-        let in_order = |(token, fills): (Token, Vec<_>)| async move {
+        let in_order = |(position, fills): (KeyPosition, Vec<_>)| async move {
             for (items, _) in fills {
                 let fill = Fill { items };
-                match self.fill(token, &fill).await {
+                match self.fill(position, &fill).await {
                     // Retry one item at a time. The batch failed because its items overwrite much larger existing
                     // items, which happens if an import has duplicate keys.
                     Err(ArchiveError::Partition(Refusal::TooLargeForOne)) => {
                         for item in fill.items {
-                            self.fill(token, &Fill { items: vec![item] }).await?;
+                            self.fill(position, &Fill { items: vec![item] }).await?;
                         }
                     }
                     outcome => outcome?,
@@ -70,8 +70,8 @@ impl Loader {
     }
 
     /// Sends one bulk-load (`Fill`) command, retrying while global indexes lag or the partition is overloaded.
-    async fn fill(&self, token: Token, fill: &Fill) -> Result<(), ArchiveError> {
-        let (archive, target) = (&self.archive, (self.table.id, token));
+    async fn fill(&self, position: KeyPosition, fill: &Fill) -> Result<(), ArchiveError> {
+        let (archive, target) = (&self.archive, (self.table.id, position));
         let attempt = || async move {
             match archive.partition_client.ask(target, fill.clone(), Consistency::Strong, archive.deadline()).await {
                 Err(Refusal::Overloaded) if is(Mutant::DropRefusedFill) => Ok(Some(())),

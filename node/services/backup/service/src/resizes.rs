@@ -22,7 +22,7 @@ pub(crate) type Answers<T> = Vec<(Arc<PartitionDescription>, T)>;
 /// Sends a command to the partitions that hold a table's items, other than `except`. If one has retired, waits until
 /// the catalog routes to its successors, and asks those instead.
 ///
-/// Returns the answers in token order, and the catalog that routes to exactly these partitions.
+/// Returns the answers in key order, and the catalog that routes to exactly these partitions.
 pub(crate) async fn ask_routed<A: Ask + Clone>(
     archive: &Archive,
     table: TableId,
@@ -106,10 +106,10 @@ pub(crate) async fn unfinished_logs(
 
 /// Returns the marker that ends the log of a retired partition.
 pub(crate) fn log_end(partition: PartitionId, log: &ArchiveLog) -> LogEnd {
-    let successors = log.successors.iter().map(|(id, tokens)| PartitionRange {
+    let successors = log.successors.iter().map(|(id, span)| PartitionRange {
         partition: id.0,
-        first_token: tokens.first.0,
-        last_token: tokens.last.0,
+        first_token: span.first.token().0,
+        last_token: span.last.token().0,
     });
     LogEnd {
         partition: partition.0,

@@ -142,9 +142,7 @@ async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, Archive
     // The files must lead to each partition, unless one of its predecessors is still uploading.
     let reachable: BTreeSet<u64> = manifest.logs().map(|(range, _)| range.partition).collect();
     let is_waiting = |partition: &PartitionDescription| {
-        retired
-            .iter()
-            .any(|(other, _)| other.id < partition.id && other.tokens.intersection(&partition.tokens).is_some())
+        retired.iter().any(|(other, _)| other.id < partition.id && other.span.intersection(&partition.span).is_some())
     };
     Ok(cursors.iter().all(|(partition, _)| reachable.contains(&partition.id.0) || is_waiting(partition)))
 }

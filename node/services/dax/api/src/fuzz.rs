@@ -2,7 +2,7 @@
 
 use crate::data;
 use bytes::Bytes;
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_commands::Command;
 use stator_dax_protocol::{ItemRequest, Method, Request};
 use stator_dynamodb_api::ApiError;
@@ -26,11 +26,11 @@ pub fn read_dax(method: Method, arguments: &[Bytes]) -> Result<Vec<Command>, Api
         Request::DeleteItem(input) => one_dax::<DeleteItem>(input, &references),
         Request::Query(input) => {
             let paging = <Query as data::DaxPages>::checked(input, &references)?.paging(table)?;
-            Ok(vec![paging.page(TokenRange::ALL)])
+            Ok(vec![paging.page(KeySpan::ALL)])
         }
         Request::Scan(input) => {
             let paging = <Scan as data::DaxPages>::checked(input, &references)?.paging(table)?;
-            Ok(vec![paging.page(TokenRange::ALL)])
+            Ok(vec![paging.page(KeySpan::ALL)])
         }
         Request::BatchGetItem(input, options) => {
             data::batch_get(input, options, &references)?.commands(tables).map(batch)

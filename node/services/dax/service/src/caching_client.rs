@@ -25,7 +25,7 @@ use stator_commands::{
 };
 use stator_dax_state::DaxResources;
 use stator_environment::{BoxFuture, Network, Service};
-use stator_item::{IndexNumber, Key, NodeId, PartitionId, TableId, Timestamp, Token, key};
+use stator_item::{IndexNumber, Key, KeyPosition, NodeId, PartitionId, TableId, Timestamp, key};
 use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 
@@ -135,7 +135,7 @@ impl Accelerator {
     async fn read(self: &Arc<Self>, read: Read, deadline: Deadline) -> Result<Reply, Refusal> {
         let direct = |read: Read| self.submit(&read, read.command.clone(), Consistency::Strong, deadline);
         let catalog = self.node.catalog();
-        let Some(partition) = catalog.routing().partition(read.table, read.token) else { return direct(read).await };
+        let Some(partition) = catalog.routing().partition(read.table, read.position) else { return direct(read).await };
         let (key, kind) = read.key(partition);
         if let Some(reply) = self.cached_reply(&key, &read) {
             self.metrics.hit(kind);
@@ -178,7 +178,7 @@ impl Accelerator {
         let options = SubmitOptions { consistency, ..SubmitOptions::strong(deadline) };
         match read.partition {
             Some(partition) => self.partition_client.submit_to(partition, command, options),
-            None => self.partition_client.submit(read.table, read.token, command, consistency, deadline),
+            None => self.partition_client.submit(read.table, read.position, command, consistency, deadline),
         }
     }
 
@@ -249,8 +249,11 @@ impl Accelerator {
                 watch.store(InvalidationScope::Item(key), read_at, now, || self.cache.put_item(key, watch, &intent.old))
             }
             Reply::Page(page) => {
-                let scope =
-                    if is_scan(&read.command) { InvalidationScope::Partition } else { InvalidationScope::Token(key) };
+                let scope = if key.len() == key::TOKEN_PREFIX_BYTES {
+                    InvalidationScope::Token(key)
+                } else {
+                    InvalidationScope::Partition
+                };
                 let command = codec::encode_command(&read.command);
                 watch.store(scope, read_at, now, || self.cache.put_page(key, watch, command, page.clone()))
             }
@@ -293,23 +296,25 @@ fn written_keys(command: &Command) -> Vec<Key> {
 }
 
 fn is_scan(command: &Command) -> bool {
-    matches!(command, Command::Page(page) if matches!(page.range, PageRange::Tokens(_)))
+    matches!(command, Command::Page(page) if matches!(page.range, PageRange::Span(_)))
 }
 
-/// Returns the cache key and the kind of a page that starts at `token`.
-fn page_key(partition: &PartitionDescription, token: Token, page: &Command) -> (Vec<u8>, Kind) {
-    if is_scan(page) {
-        return (partition_key(partition.id).to_vec(), Kind::Scan);
+/// Returns the cache key and the kind of a page that starts at `position`. A key belongs to one partition's watch, so
+/// the pages of a token that is split are kept with those of Scans.
+fn page_key(partition: &PartitionDescription, position: KeyPosition, page: &Command) -> (Vec<u8>, Kind) {
+    let (token, kind) = (position.token(), if is_scan(page) { Kind::Scan } else { Kind::Query });
+    if is_scan(page) || !partition.span.has_whole_token(token) {
+        return (partition_key(partition.id).to_vec(), kind);
     }
-    (key::token_bounds(partition.table, IndexNumber::ITEMS, token, token).0, Kind::Query)
+    (key::token_bounds(partition.table, IndexNumber::ITEMS, token, token).0, kind)
 }
 
 /// A `Get` or `Page` command that may be served from the cache.
 #[derive(Clone)]
 struct Read {
     table: TableId,
-    token: Token,
-    /// For a page of a Scan, the partition to read. Other reads are routed by `token`.
+    position: KeyPosition,
+    /// For a page of a Scan, the partition to read. Other reads are routed by `position`.
     partition: Option<PartitionId>,
     command: Command,
     level: ConsistencyLevel,
@@ -320,7 +325,7 @@ impl Read {
     fn key(&self, partition: &PartitionDescription) -> (Vec<u8>, Kind) {
         match &self.command {
             Command::Get(get) => (key::row_key(self.table, IndexNumber::ITEMS, &get.key), Kind::Item),
-            page => page_key(partition, self.token, page),
+            page => page_key(partition, self.position, page),
         }
     }
 
@@ -405,7 +410,7 @@ impl PartitionClient for CachingClient {
     fn submit(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         consistency: Consistency,
         deadline: Deadline,
@@ -413,9 +418,9 @@ impl PartitionClient for CachingClient {
         let accelerator = &self.accelerator;
         let (level, caches_reads) = self.cache_policy(table, consistency);
         if caches_reads && matches!(command, Command::Get(_) | Command::Page(_)) {
-            return Box::pin(accelerator.read(Read { table, token, partition: None, command, level }, deadline));
+            return Box::pin(accelerator.read(Read { table, position, partition: None, command, level }, deadline));
         }
-        let submit = |command| accelerator.partition_client.submit(table, token, command, consistency, deadline);
+        let submit = |command| accelerator.partition_client.submit(table, position, command, consistency, deadline);
         self.forward((table, level), command, submit)
     }
 
@@ -426,13 +431,14 @@ impl PartitionClient for CachingClient {
     fn submit_with_start_ts(
         &self,
         table: TableId,
-        token: Token,
+        position: KeyPosition,
         command: Command,
         start_ts: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let submit =
-            |command| self.accelerator.partition_client.submit_with_start_ts(table, token, command, start_ts, deadline);
+        let submit = |command| {
+            self.accelerator.partition_client.submit_with_start_ts(table, position, command, start_ts, deadline)
+        };
         let (level, _) = self.cache_policy(table, Consistency::Strong);
         self.forward((table, level), command, submit)
     }
@@ -448,21 +454,21 @@ impl PartitionClient for CachingClient {
         let Some(table) = client.table_of(partition) else { return client.submit_to(partition, command, options) };
         let (level, caches_reads) = self.cache_policy(table, options.consistency);
         if let Command::Page(page) = &command
-            && let PageRange::Tokens(tokens) = page.range
+            && let PageRange::Span(span) = &page.range
             && caches_reads
         {
-            let read = Read { table, token: tokens.first, partition: Some(partition), command, level };
+            let read = Read { table, position: span.first, partition: Some(partition), command, level };
             return Box::pin(self.accelerator.read(read, options.deadline));
         }
         self.forward((table, level), command, |command| client.submit_to(partition, command, options))
     }
 
-    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
-        self.accelerator.partition_client.partition_of(table, token)
+    fn partition_of(&self, table: TableId, position: KeyPosition) -> Option<Arc<PartitionDescription>> {
+        self.accelerator.partition_client.partition_of(table, position)
     }
 
-    fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
-        self.accelerator.partition_client.admitting_node(table, token)
+    fn admitting_node(&self, table: TableId, position: KeyPosition) -> Option<NodeId> {
+        self.accelerator.partition_client.admitting_node(table, position)
     }
 
     fn caches_pages(&self, table: TableId, consistency: Consistency) -> bool {
@@ -472,7 +478,7 @@ impl PartitionClient for CachingClient {
 
     fn cached_reply(
         &self,
-        read: (TableId, Token, &Command),
+        read: (TableId, KeyPosition, &Command),
         consistency: Consistency,
         key: ReplyKey<'_>,
         encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
@@ -485,17 +491,18 @@ impl PartitionClient for CachingClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_catalog::TokenRange;
+    use stator_catalog::KeySpan;
     use stator_commands::items::{ItemsAs, Page};
-    use stator_item::KeyPart;
+    use stator_item::{KeyPart, Token};
 
     fn query(table: u64) -> Read {
         let hash = KeyPart::String("a".to_owned());
-        let token = Token::of(&hash);
+        let position = Token::of(&hash).start();
         let page = Page {
             index: IndexNumber::ITEMS,
             range: PageRange::Hash { hash, range: None },
             after: None,
+            from: None,
             backward: false,
             items_max: None,
             bytes_max: 1,
@@ -506,7 +513,7 @@ mod tests {
         };
         Read {
             table: TableId(table),
-            token,
+            position,
             partition: None,
             command: Command::Page(page),
             level: ConsistencyLevel::Fresh,
@@ -518,7 +525,7 @@ mod tests {
         let partition = |id| PartitionDescription {
             id: stator_item::PartitionId(id),
             table: TableId(id),
-            tokens: TokenRange::ALL,
+            span: KeySpan::ALL,
             epoch: 1,
             members: Vec::new(),
         };

@@ -8,8 +8,8 @@ use crate::operation::{
     SelectReads, Tables, TransactGetItems, TransactWriteItems, Transaction, UpdateItem,
 };
 use stator_catalog::{
-    Billing, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, LocalIndex,
-    TableClass, TableDescription, TableStatus, Throughput, TokenRange, VectorSchema,
+    Billing, DistanceFunction, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, KeySpan, LocalIndex,
+    TableClass, TableDescription, TableStatus, Throughput, VectorSchema,
 };
 use stator_commands::{
     Command,
@@ -35,7 +35,7 @@ pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
             if input.table.name != "music" {
                 return Err(ApiError::no_such_table());
             }
-            Ok(vec![input.begin(&vector_table())?.page(TokenRange::ALL, None)])
+            Ok(vec![input.begin(&vector_table())?.page(KeySpan::ALL, None)])
         }
         Operation::BatchGetItem => BatchGetItem::parse(body)?.commands(&tables).map(batch),
         Operation::BatchWriteItem => BatchWriteItem::parse(body)?.commands(&tables).map(batch),
@@ -83,7 +83,7 @@ fn first_commands(execution: Execution<'_>) -> Result<Vec<Command>, ApiError> {
         Execution::Read(pages) => pages,
     };
     match pages.reads_mut() {
-        SelectReads::Scan(paging) => Ok(vec![paging.page(TokenRange::ALL)]),
+        SelectReads::Scan(paging) => Ok(vec![paging.page(KeySpan::ALL)]),
         SelectReads::Keys(reads) => {
             let gets = batch(reads.gets(0));
             Ok(if gets.is_empty() && !reads.is_complete() { vec![reads.page()?.command] } else { gets })
@@ -110,7 +110,7 @@ fn one<T: OneItem>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiErro
 fn many<T: ManyItems>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiError> {
     let input = T::parse(body)?;
     let table = tables.get(&input.table().name).ok_or_else(ApiError::no_such_table)?;
-    Ok(vec![input.paging(table)?.page(TokenRange::ALL)])
+    Ok(vec![input.paging(table)?.page(KeySpan::ALL)])
 }
 
 /// Returns the test table `music` with two three-dimensional vector indexes: `near`, and `near_label` with the hash key

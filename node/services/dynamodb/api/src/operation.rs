@@ -64,7 +64,7 @@ use crate::error_table::ApiError;
 use stator_aws::render::List;
 use stator_catalog::{TableDescription, TableStatus};
 use stator_commands::{Command, Refusal, Reply};
-use stator_item::{TableId, Token};
+use stator_item::{KeyPosition, TableId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -214,11 +214,11 @@ impl Operation {
     }
 }
 
-/// A command, with the partition key hash (token) that routes it to a partition.
+/// A command, with the position that routes it to a partition.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RoutedCommand {
     /// Hash of the partition key, which selects the partition.
-    pub token: Token,
+    pub position: KeyPosition,
     /// The command for the partition to execute.
     pub command: Command,
 }
@@ -229,7 +229,7 @@ pub struct BatchCommand {
     /// The table that the command reads or writes.
     pub table: TableId,
     /// Hash of the partition key, which selects the partition.
-    pub token: Token,
+    pub position: KeyPosition,
     /// The required read consistency. Always `Strong` for writes.
     pub consistency: ReadConsistency,
     /// The command for the partition to execute.

@@ -2,7 +2,7 @@
 
 use crate::{conflicts::Conflict, messages::Answer, service::RegionService};
 use futures::future::join_all;
-use stator_catalog::{GlobalTable, ReplicaStatus, TableDescription, TokenRange};
+use stator_catalog::{GlobalTable, KeySpan, ReplicaStatus, TableDescription};
 use stator_cluster::Deadline;
 use stator_commands::{
     Refusal,
@@ -77,12 +77,12 @@ impl RegionService {
         Answer::Merged { busy, limit }
     }
 
-    pub(crate) async fn watermark(&self, from: RegionId, group: u128, tokens: TokenRange, up_to_ms: u64) -> Answer {
+    pub(crate) async fn watermark(&self, from: RegionId, group: u128, span: KeySpan, up_to_ms: u64) -> Answer {
         let Some(table) = self.table_of(group, from) else { return no_replica() };
-        let (watermark, deadline) = (Watermark { region: from, tokens, up_to_ms }, self.node.deadline(MERGE_TIMEOUT));
+        let (watermark, deadline) = (Watermark { region: from, span, up_to_ms }, self.node.deadline(MERGE_TIMEOUT));
         let catalog = self.node.catalog();
         let overlapping =
-            catalog.routing().partitions(table.id).filter(|partition| partition.tokens.intersection(&tokens).is_some());
+            catalog.routing().partitions(table.id).filter(|partition| partition.span.intersection(&span).is_some());
         let calls = overlapping.map(|partition| self.partition_client.ask_partition(partition.id, watermark, deadline));
         match join_all(calls).await.into_iter().collect::<Result<(), Refusal>>() {
             Ok(()) => Answer::Done,
@@ -115,7 +115,7 @@ impl RegionService {
         let mut open: BTreeMap<PartitionId, PartitionBatch> = BTreeMap::new();
         let mut full = Vec::new();
         for (index, item) in (0..).zip(items) {
-            let partition = self.partition_client.partition_of(table, item.key.token())?.id;
+            let partition = self.partition_client.partition_of(table, item.key.position())?.id;
             let part = open.entry(partition).or_default();
             if !part.has_space_for(&item) {
                 full.push((partition, std::mem::take(part)));

@@ -6,7 +6,7 @@ use crate::{
     requests::{ClientReply, ClientRequest},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{GlobalTable, LinkedRegion, TableDescription, TokenRange};
+use stator_catalog::{GlobalTable, KeySpan, LinkedRegion, TableDescription};
 use stator_commands::regions::ItemVersion;
 use stator_format::first_version;
 use stator_iam::replication::{Page, VersionVector};
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 /// A request to another region. Add new variants at the end, because variants are encoded by position.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "messages are sent one at a time")]
 pub enum Message {
     /// Replicates items of the global table `group`, in their current state in the sender's region.
     Merge {
@@ -22,10 +23,10 @@ pub enum Message {
         items: Vec<ItemVersion>,
     },
     /// Announces that the sender's region has delivered all its writes with a timestamp below `up_to_ms` (milliseconds
-    /// since 1970), for the range of partition key hashes `tokens`.
+    /// since 1970), for the keys in `span`.
     Watermark {
         group: u128,
-        tokens: TokenRange,
+        span: KeySpan,
         up_to_ms: u64,
     },
     /// The sender's view of a global table's replicas and settings.

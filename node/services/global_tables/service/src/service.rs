@@ -41,7 +41,7 @@ impl RegionService {
     async fn answer(&self, from: RegionId, message: Message) -> Answer {
         match message {
             Message::Merge { group, items } => self.merge(from, group, items).await,
-            Message::Watermark { group, tokens, up_to_ms } => self.watermark(from, group, tokens, up_to_ms).await,
+            Message::Watermark { group, span, up_to_ms } => self.watermark(from, group, span, up_to_ms).await,
             Message::Share(table) => sharing::answer(&self.node, *table).await,
             Message::Handshake(regions) => handshake::answer(&self.node, from, regions).await,
             Message::Request(request) => self.answer_client(*request).await,

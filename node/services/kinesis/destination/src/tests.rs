@@ -10,7 +10,7 @@ use stator_commands::{
     items::{Put, WriteOptions},
 };
 use stator_environment::BoxFuture;
-use stator_item::{Item, Key, KeyPart, PartitionId, Timestamp, Token, Value, row::item_encoding};
+use stator_item::{Item, Key, KeyPart, KeyPosition, PartitionId, Timestamp, Token, Value, row::item_encoding};
 use stator_kinesis_shards::{LogRange, StoredRecord, complete_change, read};
 use stator_kinesis_state::*;
 use stator_messaging::{Messaging, SENDER_AGE_MAX_MS, Settings};
@@ -94,7 +94,7 @@ impl Cluster {
 
     async fn put(&self, id: u64, value: &str) {
         let key = Key { hash: KeyPart::String(id.to_string()), range: None };
-        let (token, item) = (key.token(), item_encoding(&item(&id.to_string(), Value::String(value.into()))).into());
+        let (token, item) = (key.position(), item_encoding(&item(&id.to_string(), Value::String(value.into()))).into());
         let put = Put { key, item, options: WriteOptions { by: ChangedBy::from_hops(3), ..WriteOptions::default() } };
         let (client, by) = (self.node().partition_client(), self.node().deadline(TIMEOUT));
         client.ask((self.table, token), put, Consistency::Strong, by).await.unwrap();
@@ -143,7 +143,7 @@ impl Cluster {
     }
 
     async fn split(&self) {
-        let (partition, cut) = (&self.partitions()[0], Token(1 << 63));
+        let (partition, cut) = (&self.partitions()[0], Token(1 << 63).start());
         self.resize(ResizeChange::PlanSplit { partition: partition.id, epoch: partition.epoch, cut }).await;
     }
 
@@ -260,7 +260,7 @@ impl PartitionClient for StalledPartitions {
         self.0.table(name, deadline)
     }
 
-    fn submit(&self, _: TableId, _: Token, _: Command, _: Consistency, _: Deadline) -> ReplyFuture<'_> {
+    fn submit(&self, _: TableId, _: KeyPosition, _: Command, _: Consistency, _: Deadline) -> ReplyFuture<'_> {
         Box::pin(pending())
     }
 
@@ -268,7 +268,14 @@ impl PartitionClient for StalledPartitions {
         self.0.new_start_ts()
     }
 
-    fn submit_with_start_ts(&self, _: TableId, _: Token, _: Command, _: Timestamp, _: Deadline) -> ReplyFuture<'_> {
+    fn submit_with_start_ts(
+        &self,
+        _: TableId,
+        _: KeyPosition,
+        _: Command,
+        _: Timestamp,
+        _: Deadline,
+    ) -> ReplyFuture<'_> {
         Box::pin(pending())
     }
 
@@ -276,7 +283,7 @@ impl PartitionClient for StalledPartitions {
         Box::pin(pending())
     }
 
-    fn partition_of(&self, table: TableId, token: Token) -> Option<Arc<PartitionDescription>> {
+    fn partition_of(&self, table: TableId, token: KeyPosition) -> Option<Arc<PartitionDescription>> {
         self.0.partition_of(table, token)
     }
 }

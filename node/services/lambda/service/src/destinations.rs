@@ -375,7 +375,7 @@ impl Destinations<'_> {
         for item in items.iter().rev() {
             let Some(Value::String(id)) = item.get(&table.key.hash.name) else { continue };
             let key = Key { hash: KeyPart::String(id.clone()), range: None };
-            let route = (table.id, key.token());
+            let route = (table.id, key.position());
             let by = ChangedBy::from_hops(lineage::hops(&message.event.trace_id));
             let options = WriteOptions { by, ..WriteOptions::default() };
             let put = Put { key, item: item_encoding(item).into(), options };

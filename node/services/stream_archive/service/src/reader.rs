@@ -103,8 +103,8 @@ impl Reader {
                 }
                 Ok(Reply::RecordPosition(SequenceNumber(sequence)))
             }
-            ArchivedQuery::Records { read, key, view, ending, tokens } => {
-                let mut page = PageBuilder::new(&read, &key, view, tokens);
+            ArchivedQuery::Records { read, key, view, ending, span } => {
+                let mut page = PageBuilder::new(&read, &key, view, span);
                 for sequence in read.from.max(entry.first).0..=entry.last.0 {
                     let (record, stored_bytes) = record(sequence)?;
                     if page.push(record, stored_bytes).map_err(|error| damaged(error.to_string()))?.is_break() {

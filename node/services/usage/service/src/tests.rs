@@ -57,7 +57,7 @@ impl Cluster {
         let table = node.catalog().table("orders").expect("the table should exist").id;
         for number in 0..count {
             let hash = KeyPart::String(number.to_string());
-            let at = (table, Token::of(&hash));
+            let at = (table, Token::of(&hash).start());
             let delete = Delete { key: Key { hash, range: None }, options: WriteOptions::default() };
             let client = node.partition_client();
             client.ask(at, delete, Consistency::Strong, node.deadline(TIMEOUT)).await.expect("the write should work");

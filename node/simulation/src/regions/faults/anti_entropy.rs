@@ -34,7 +34,7 @@ async fn skip_changes(regions: &Regions) -> Result<(), String> {
     let (table, region, catalog) = (regions.table(0)?, regions.clusters[1].site.region_id(), node.catalog());
     for partition in catalog.routing().partitions(table) {
         let (client, target, deadline) =
-            (node.partition_client(), (table, partition.tokens.first), node.deadline(SYNC_TIME));
+            (node.partition_client(), (table, partition.span.first), node.deadline(SYNC_TIME));
         let feeds = client.ask(target, DescribeRegionFeeds, Consistency::Strong, deadline).await;
         let to = feeds.map_err(|refusal| refusal.to_string())?[0].last_change;
         let skip = MoveRegionFeed { region, to, watermark_ms: None, copy: 0, copied: Backfill::Done };

@@ -19,7 +19,7 @@ use stator_catalog::{
 };
 use stator_dynamodb_api::Operation as Api;
 use stator_environment::{Direction, Family, KeyRange};
-use stator_item::{IndexNumber, NodeId, TableId, key::token_bounds};
+use stator_item::{IndexNumber, NodeId, TableId};
 use std::{ops::ControlFlow, sync::Arc};
 
 const SOURCE: &str = "indexed";
@@ -76,7 +76,7 @@ fn step_of(fixture: &ArchiveFixture<'_>, partition: &PartitionDescription) -> St
     let (catalog, cluster, builder) = (fixture.catalog(), &fixture.ctx.cluster, partition.members[0].node);
     let replica = cluster.node(builder).and_then(|node| node.locator().replica(partition.id));
     let state = replica.and_then(|one| one.applied(|state| (state.last_entry().0 > 0, state.description().is_some())));
-    let (start, end) = token_bounds(partition.table, IndexNumber::ITEMS, partition.tokens.first, partition.tokens.last);
+    let (start, end) = partition.span.bounds(partition.table, IndexNumber::ITEMS);
     let (range, mut has_rows) = (KeyRange { start: start.into(), end: end.map(Into::into) }, false);
     if let Some(view) = cluster.rows(builder).and_then(|rows| rows.view().ok()) {
         drop(view.scan(Family::Items, &range, Direction::Forward, &mut |_, _| {

@@ -43,7 +43,7 @@ pub(super) async fn merge(fixture: &ArchiveFixture<'_>, token: u64) -> StepResul
 }
 
 fn first_partition(fixture: &ArchiveFixture<'_>) -> PartitionId {
-    fixture.catalog().routing().partition(fixture.ctx.table, Token(0)).expect("each token has a partition").id
+    fixture.catalog().routing().partition(fixture.ctx.table, Token(0).start()).expect("each token has a partition").id
 }
 
 async fn wait_until_retired_are_deleted(fixture: &ArchiveFixture<'_>) -> StepResult {

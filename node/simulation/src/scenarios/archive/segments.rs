@@ -22,7 +22,7 @@ use stator_catalog::{
 use stator_cluster::Consistency;
 use stator_commands::archive::{LogProgress, ReadChanges};
 use stator_dynamodb_api::Operation as Api;
-use stator_item::{PartitionId, Token};
+use stator_item::{KeyPosition, PartitionId, Token};
 use stator_workloads::backup_wire::BackupCall;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -222,7 +222,7 @@ async fn store_foreign_segment(
     other: ForeignSegment,
 ) -> StepResult<String> {
     let (node, target) =
-        (fixture.ctx.cluster.node(TABLE_NODES[0]).ok_or("the node is down")?, (fixture.ctx.table, Token(0)));
+        (fixture.ctx.cluster.node(TABLE_NODES[0]).ok_or("the node is down")?, (fixture.ctx.table, KeyPosition::MIN));
     let partition = node.catalog().routing().partition(target.0, target.1).ok_or("no partition owns token 0")?.id;
     let (_, cursor) =
         files.cursors(fixture).into_iter().find(|(of, _)| *of == partition).ok_or("the partition has no leader")?;
@@ -272,7 +272,13 @@ async fn check_fork_detection(
     wait_until_stored(fixture).await?;
     let files = ChainFiles::of(fixture);
     let log = files.folder.log_prefix(
-        fixture.catalog().routing().partition(fixture.ctx.table, Token(0)).ok_or("no partition owns token 0")?.id.0,
+        fixture
+            .catalog()
+            .routing()
+            .partition(fixture.ctx.table, Token(0).start())
+            .ok_or("no partition owns token 0")?
+            .id
+            .0,
     );
     let stored = |fixture: &ArchiveFixture<'_>| {
         fixture.stores.archive.contents().into_keys().filter(|key| key.starts_with(&log)).count()

@@ -89,7 +89,8 @@ pub(crate) fn manifests(seed: u64) -> ScenarioResult {
         let (manifest, now) =
             (manifest_of(fixture, &chain, None).await?, catalog.table(ScenarioContext::TABLE).ok_or("no table")?);
         let table = TableDescription { tags: [].into(), status: manifest.table.status, ..TableDescription::clone(now) };
-        let parts = catalog.routing().partitions(table.id).map(|partition| (partition.id.0, partition.tokens.first.0));
+        let parts =
+            catalog.routing().partitions(table.id).map(|partition| (partition.id.0, partition.span.first.token().0));
         ensure_eq(
             "parts",
             Vec::from_iter(manifest.parts.iter().map(|part| (part.partition, part.token))),

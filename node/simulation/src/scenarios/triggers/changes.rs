@@ -82,7 +82,7 @@ pub(in crate::scenarios) fn changed_trigger(seed: u64) -> ScenarioResult {
         );
         let opened = node
             .partition_client()
-            .ask((ctx.table, Token(0)), open, Consistency::Strong, node.deadline(LONG_TIMEOUT))
+            .ask((ctx.table, Token(0).start()), open, Consistency::Strong, node.deadline(LONG_TIMEOUT))
             .await;
         result.record(check_eq("result of opening another session", opened, Ok(())));
         write(ctx, 14..15).await;
@@ -104,7 +104,7 @@ pub(in crate::scenarios) fn mapping_before_stream(seed: u64) -> ScenarioResult {
         let begin = TriggerChange::Begin { mapping: MappingId::of_random(1), stream, position, is_disabled: false };
         let stored = node
             .partition_client()
-            .ask((ctx.table, Token(0)), begin, Consistency::Strong, node.deadline(LONG_TIMEOUT))
+            .ask((ctx.table, Token(0).start()), begin, Consistency::Strong, node.deadline(LONG_TIMEOUT))
             .await;
         result.record(check_eq("result of storing the position", stored, Ok(())));
         write(ctx, 0..2).await;

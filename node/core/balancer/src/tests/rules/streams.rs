@@ -27,7 +27,7 @@ impl Given {
     fn after_split(mut self) -> Given {
         let (partition, plan) = (PartitionId(1), PartitionId(2));
         let epoch = self.catalog.partition(partition).expect("the partition exists").epoch;
-        apply(&mut self.catalog, Change::Resize(ResizeChange::PlanSplit { partition, epoch, cut: Token(9) }));
+        apply(&mut self.catalog, Change::Resize(ResizeChange::PlanSplit { partition, epoch, cut: Token(9).start() }));
         apply(&mut self.catalog, Change::Resize(ResizeChange::Finish { plan }));
         self
     }
@@ -38,7 +38,8 @@ fn partition_splits_when_its_stream_is_large_and_still_grows() {
     for (gib, growth, expected) in [(5, 1, &["split 1 Size"][..]), (5, 0, &NONE), (4, 1, &NONE)] {
         let mut cluster = given("aaa", "123").with_stream_gib(&[gib]);
         let stats = cluster.stats(1);
-        (stats.log.stream_growth, stats.load_cut, stats.size_cut) = (growth, Some(Token(5)), Some(Token(5)));
+        (stats.log.stream_growth, stats.load_cut, stats.size_cut) =
+            (growth, Some(Token(5).start()), Some(Token(5).start()));
         assert_eq!(cluster.moves(), expected, "{gib} GiB, growing by {growth}");
     }
 }

@@ -38,7 +38,7 @@ fn each_capacity_type_has_its_own_limit_and_throttling_reason() {
         (indexed.global_indexes[0].billing, indexed.billing) = (billing, Billing::OnDemand { throughput: None });
         for (rows, table, resource, index) in [(TABLE, own, "Table", None), (INDEX, indexed, "Index", Some("i"))] {
             let mut throttle = Throttle::new(rows);
-            throttle.lead(PartitionId(0), TokenRange::ALL, NOW);
+            throttle.lead(PartitionId(0), KeySpan::ALL, NOW);
             for (kind, expected) in [(Read, reads), (Write, writes)] {
                 let (consumed, throttled) = exhaust(&mut throttle, &table, kind);
                 assert_eq!(throttled.reason(), format!("{resource}{kind:?}{name}ThroughputExceeded"));
@@ -80,7 +80,7 @@ fn index_writes_are_charged_to_their_own_global_index_until_that_index_is_delete
 #[test]
 fn index_partition_over_its_limit_throttles_only_writes_to_its_hash_range() {
     let (indexed, entry) = (with_index(9, provisioned_table(1, 9)), entry("g", 1));
-    let (_, Token(token)) = key::row_key_token(&entry.row_key).expect("the row key is valid");
+    let Token(token) = key::row_key_position(&entry.row_key).expect("the row key is valid").1.token();
     for (index, first, last, is_full) in [
         (INDEX, token, token, true),
         (INDEX, token - 5, token + 5, true),
@@ -91,10 +91,10 @@ fn index_partition_over_its_limit_throttles_only_writes_to_its_hash_range() {
     ] {
         let mut throttle = node(0..1, 1);
         for until in [SECOND, SECOND * 2] {
-            throttle.record_full(index, TokenRange { first: Token(first), last: Token(last) }, until, NOW);
+            throttle.record_full(index, KeySpan::of_tokens(Token(first), Token(last)), until, NOW);
         }
         if index == INDEX {
-            throttle.record_full(INDEX, TokenRange { first: Token(0), last: Token(1) }, SECOND * 2, NOW);
+            throttle.record_full(INDEX, KeySpan::of_tokens(Token(0), Token(1)), SECOND * 2, NOW);
         }
         assert_eq!(throttle.admit_entry(&indexed, &entry, SECOND).is_err(), is_full, "{index:?} {first} {last}");
     }
@@ -118,13 +118,13 @@ fn partition_led_by_another_node_is_neither_throttled_nor_charged() {
 fn throttling_state_is_cleared_when_the_node_stops_leading_its_last_partition() {
     let (table, mut throttle) = (with_index(9, provisioned_table(1, 10)), node(0..2, 2));
     consume(&mut throttle, &table, 0, 500, NOW);
-    throttle.record_full(INDEX, TokenRange::ALL, SECOND, NOW);
+    throttle.record_full(INDEX, KeySpan::ALL, SECOND, NOW);
     throttle.leave(PartitionId(0), NOW);
     assert_eq!(consume(&mut throttle, &table, 1, 1, NOW), 0);
     assert!(throttle.admit_entry(&table, &entry("g", 1), NOW).is_err());
     throttle.leave(PartitionId(1), NOW);
     assert!(throttle.take_shortfalls().is_empty() && throttle.grant(&table, Pool::Write, units(1), NOW).is_empty());
-    throttle.lead(PartitionId(0), TokenRange::ALL, NOW);
+    throttle.lead(PartitionId(0), KeySpan::ALL, NOW);
     assert_eq!(consume(&mut throttle, &table, 0, 1, NOW), 10);
     assert_eq!(throttle.admit_entry(&table, &entry("g", 1), NOW), Ok(()));
 }
@@ -209,7 +209,7 @@ fn node_grants_no_more_than_the_new_burst_capacity_after_table_throughput_is_low
 fn bucket_refills_faster_when_the_node_leads_more_partitions() {
     let (table, mut throttle) = (provisioned_table(1, 10), node(0..1, 2));
     consume(&mut throttle, &table, 0, 1, NOW);
-    throttle.lead(PartitionId(1), TokenRange::slice(1, 2), SECOND);
+    throttle.lead(PartitionId(1), KeySpan::slice(1, 2), SECOND);
     assert_eq!(consume(&mut throttle, &table, 0, 6, SECOND * 3), 30, "the three seconds accrued 5, 10 and 10 units");
     assert_eq!(throttle.take_shortfalls(), [(Pool::Write, units(15))].into());
 }

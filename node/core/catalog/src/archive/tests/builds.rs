@@ -89,7 +89,7 @@ fn replaced_partition_is_built_again_under_a_new_id_and_ignores_its_former_build
     let replace = BuildChange::Replace { partition: former.id, avoid: vec![former.members[0].node] };
     assert!(fixture.report(former.id, 3, true) && fixture.build(replace.clone()));
     let new = fixture.partitions().remove(0);
-    assert!(new.id > former.id && new.tokens == former.tokens && new.members[0].node != former.members[0].node);
+    assert!(new.id > former.id && new.span == former.span && new.members[0].node != former.members[0].node);
     assert!(is_building(&fixture.catalog, new.id) && fixture.restored_items() == 0);
     assert!(!fixture.report(former.id, 3, true) && !fixture.build(replace));
     assert!(fixture.report(new.id, 1, false));

@@ -102,9 +102,9 @@ fn check_token_coverage(catalog: &Catalog) {
     for id in ids(catalog).into_iter().chain(catalog.deleted_tables.keys().copied()) {
         let mut next = 0u128;
         for partition in catalog.routing().partitions(id) {
-            assert_eq!(u128::from(partition.tokens.first.0), next, "the token ranges have a gap or an overlap");
-            next = u128::from(partition.tokens.last.0) + 1;
-            for token in [partition.tokens.first, partition.tokens.last] {
+            assert_eq!(u128::from(partition.span.first.token().0), next, "the token ranges have a gap or an overlap");
+            next = u128::from(partition.span.last.token().0) + 1;
+            for token in [partition.span.first, partition.span.last] {
                 assert_eq!(catalog.routing().partition(id, token), Some(partition));
             }
             count += 1;
@@ -114,7 +114,7 @@ fn check_token_coverage(catalog: &Catalog) {
     let retired = crate::Resizes(catalog).all_retired().len();
     assert_eq!(catalog.partitions().len(), count + retired + 1, "only the catalog partition may have no table");
     for unknown_table in [TableId(0), TableId(u64::MAX)] {
-        assert_eq!(catalog.routing().partition(unknown_table, Token(5)), None);
+        assert_eq!(catalog.routing().partition(unknown_table, Token(5).start()), None);
     }
 }
 

@@ -54,11 +54,11 @@ fn recovery_restarts_raft_groups_from_surviving_replicas_and_records_possible_da
     let losses = [("t".to_owned(), loss)].into();
     assert_eq!(recoveries(&catalog), [Recovery { at_ms: 1_000, lost: nodes([2, 3]), of_catalog: false, losses }]);
     assert_eq!(catalog.joined_nodes().map(|node| node.id).collect::<BTreeSet<_>>(), nodes([1]));
-    let routed = |former: &PartitionDescription| catalog.routing().partition(table, former.tokens.first).unwrap();
+    let routed = |former: &PartitionDescription| catalog.routing().partition(table, former.span.first).unwrap();
     let (restarted, emptied) = (routed(&own[0]), routed(&own[2]));
     let survivor = groups[0].1.expect("the group has a surviving replica").member;
     assert_eq!((restarted.id, restarted.epoch, &restarted.members[..]), (own[0].id, own[0].epoch + 1, &[survivor][..]));
-    assert!(emptied.id > own[2].id && emptied.tokens == own[2].tokens && catalog.partition(own[2].id).is_none());
+    assert!(emptied.id > own[2].id && emptied.span == own[2].span && catalog.partition(own[2].id).is_none());
     let recovered = catalog.table("t").expect("the table exists");
     assert!(recovered.status == TableStatus::Updating && recovered.version > description.version);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{overlay::Overlay, testing::Replica};
-use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus, TokenRange};
+use stator_catalog::{KeySpan, TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_commands::{Close, archive::FinishBuild, items::IndexCount};
 use stator_rows::bulk::BulkRows;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn undescribed() -> Leader {
 fn ingested(table: TableDescription, buffered_bytes_max: usize) -> (Leader, FinishBuild) {
     let mut leader = undescribed();
     send_write(&mut leader, Seal);
-    let (mut bulk, mut all) = (BulkRows::new(Arc::new(table.clone()), TokenRange::ALL), Vec::new());
+    let (mut bulk, mut all) = (BulkRows::new(Arc::new(table.clone()), KeySpan::ALL), Vec::new());
     for row in written().1 {
         all.push(vec![bulk.add(row.item).unwrap()]);
         if bulk.buffered_bytes() > buffered_bytes_max {
@@ -84,10 +84,10 @@ fn closing_a_partition_during_its_build_deletes_all_rows_and_refuses_the_finish(
 fn bulk_rows_reject_items_that_are_repeated_misplaced_or_corrupt() {
     let (table, items) = (Arc::new(table(true, false)), written().1);
     for wrong in [items[0].item.clone(), items[1].item.clone(), put("put a=1").item, Bytes::from_static(b"\xff")] {
-        let mut bulk = BulkRows::new(table.clone(), TokenRange::ALL);
+        let mut bulk = BulkRows::new(table.clone(), KeySpan::ALL);
         bulk.add(items[1].item.clone()).unwrap();
         assert!(bulk.add(wrong).is_err());
     }
-    let elsewhere = TokenRange { first: Token::MIN, last: Token::MIN };
+    let elsewhere = KeySpan::of_tokens(Token::MIN, Token::MIN);
     assert!(BulkRows::new(table, elsewhere).add(items[0].item.clone()).is_err());
 }

@@ -265,7 +265,7 @@ fn retired_partition_serves_its_log_and_names_its_successors() {
     let [mut left, mut right]: [Leader; 2] = resize(&mut [&mut source], Some(Token(5))).try_into().ok().unwrap();
     let log = ask(&source, DescribeArchiveLog);
     assert_eq!((log.last_change.0, log.barrier_ms, log.status.stored_ms), (3, 3_500, Some(3_999)));
-    assert_eq!(log.successors, [&left, &right].map(|one| (one.replica.state.partition(), one.replica.state.tokens())));
+    assert_eq!(log.successors, [&left, &right].map(|one| (one.replica.state.partition(), one.replica.state.span())));
     assert_eq!(change_times(&source), [2_000, 3_000, 4_000]);
     for command in [keep(2, &[]), ArchiveBarrier { at_ms: 9_000 }.into()] {
         assert!(matches!(refusal(&mut source, command), Some(Refusal::Retired { .. })));

@@ -196,7 +196,7 @@ fn bulk_write_is_refused_if_it_is_too_large_is_misrouted_or_the_stream_is_full()
     leader.replica.state.progress.change_bytes += STREAM_BYTES_MAX;
     assert_eq!(refusal(&mut leader, many(2)), Some(Refusal::StreamFull));
     leader.replica.state.progress.change_bytes -= STREAM_BYTES_MAX;
-    leader.replica.state.progress.tokens.last = Token::MIN;
+    leader.replica.state.progress.span.last = Token::MIN.end();
     assert_eq!(refusal(&mut leader, many(2)), Some(Refusal::StaleEpoch { current: 1 }));
 }
 

@@ -38,15 +38,17 @@ fn item_is_eligible_for_deletion_from_just_after_its_expiry_time_until_five_year
 #[test]
 fn expiry_scan_returns_only_due_rows_and_caps_the_count() {
     for (due_count, counted) in [(5_u32, 5), (10_100, 10_000)] {
-        let row = |second, number: u32| [prefix(TABLE, Token::MIN, second), number.to_be_bytes().to_vec()].concat();
+        let row = |second, number: u32| {
+            [prefix(TABLE, &KeySpan::ALL, Token::MIN, second), number.to_be_bytes().to_vec(), vec![0]].concat()
+        };
         let mut replica = Replica::new();
         let all = (0..due_count).map(|number| row(NOW_S, number)).chain([row(1, 0), row(NOW_S + 1, 0)]);
         // The TTL index is divided into ranges of partition key hashes. A range without expired items must not use up a
         // share of the result limit.
-        let later = prefix(TABLE, slice(Token::MAX, Token::MIN), NOW_S + 1);
+        let later = [prefix(TABLE, &KeySpan::ALL, slice(Token::MAX, Token::MIN), NOW_S + 1), vec![0]].concat();
         rows(&mut replica).extend(all.chain([later]).map(|row_key| (row_key, Bytes::new())));
         let row_keys = (0..3).map(|number| row(NOW_S, number).into()).collect();
-        let found = due(TABLE, TokenRange::ALL, NOW, 3, &replica.store).unwrap();
+        let found = due(TABLE, KeySpan::ALL, NOW, 3, &replica.store).unwrap();
         assert_eq!(found, DueItems { row_keys, count: counted, soonest_s: Some(NOW_S) });
     }
 }
@@ -167,5 +169,5 @@ fn enabling_ttl_starts_a_backfill_only_if_the_table_already_exists() {
 #[test]
 fn splitting_a_hash_range_for_the_ttl_index_keeps_a_final_slice_of_only_one_hash() {
     let (first, last) = (Token(7), slice(Token(u64::MAX / 40), Token::MIN));
-    assert_eq!(slices(TokenRange { first, last }).collect::<Vec<_>>(), [first, last]);
+    assert_eq!(slices(KeySpan::of_tokens(first, last)).collect::<Vec<_>>(), [first, last]);
 }

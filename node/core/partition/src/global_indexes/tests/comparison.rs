@@ -137,7 +137,7 @@ fn index_check_skips_an_item_until_its_latest_change_has_reached_the_index() {
     let (start_sequence, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(4), Vec::new(), Vec::new());
     send_write(
         &mut other,
-        Delivery { index: BY_SI, source: TokenRange::ALL, start_sequence, after: start_sequence, up_to, changes, page },
+        Delivery { index: BY_SI, source: KeySpan::ALL, start_sequence, after: start_sequence, up_to, changes, page },
     );
     assert_eq!(beside(&source, &other), [1, 1, 0]);
 }
@@ -150,7 +150,7 @@ fn index_check_skips_partitions_that_are_closed_or_too_far_out_of_sync_to_compar
     assert_eq!(compare_stats(&old_source, &receiver), [0, 0, 0, 1]);
     for (to, expected) in [(2, [1, 1, 0, 0]), (3, [0, 0, 0, 1])] {
         let mut save = MoveFeed::new(BY_SI, SequenceNumber(to), Backfill::Done);
-        save.delivered.raise(TokenRange::ALL, save.to);
+        save.delivered.raise(KeySpan::ALL, save.to);
         send_write(&mut source, save);
         assert_eq!(compare_stats(&source, &old_receiver), expected);
     }

@@ -13,7 +13,7 @@ fn receiver() -> Leader {
 }
 
 /// Returns an empty batch of index changes from a table partition that learned of the index at change record 2.
-fn delivery(source: TokenRange, after: u64, up_to: u64) -> Delivery {
+fn delivery(source: KeySpan, after: u64, up_to: u64) -> Delivery {
     let (start_sequence, after, up_to) = (SequenceNumber(2), SequenceNumber(after), SequenceNumber(up_to));
     Delivery { index: BY_N, source, start_sequence, after, up_to, changes: Vec::new(), page: Vec::new() }
 }
@@ -32,8 +32,7 @@ fn index_rows_and_counters_reflect_the_latest_change_to_each_entry() {
         ((3, 6), vec![delete(4, 1), delete(5, 2), delete(6, 9)], vec![], (6, 3), &[10, 30]),
         ((6, 7), vec![delete(7, 1), put(7, 3, 40)], vec![put(7, 1, 11), put(7, 3, 41)], (7, 2), &[11, 41]),
     ] {
-        let delivered =
-            send_write(&mut receiver, Delivery { changes, page, ..delivery(TokenRange::ALL, after, up_to) });
+        let delivered = send_write(&mut receiver, Delivery { changes, page, ..delivery(KeySpan::ALL, after, up_to) });
         assert_eq!(
             (delivered.up_to, delivered.units),
             (SequenceNumber(position), Units::whole(units)),
@@ -45,13 +44,13 @@ fn index_rows_and_counters_reflect_the_latest_change_to_each_entry() {
         let count = IndexCount { index: IndexNumber::ITEMS, items: sizes.len() as u64, bytes: sizes.iter().sum() };
         assert_eq!(receiver.replica.state.counts(), [count], "{after} {up_to}");
     }
-    assert!(changes_nothing(&mut receiver, delivery(TokenRange::ALL, 6, 7)));
+    assert!(changes_nothing(&mut receiver, delivery(KeySpan::ALL, 6, 7)));
     assert!(put(1, 1, 500).bytes() > 500 && delete(1, 1).bytes() > delete(1, 1).key.len());
 }
 
 #[test]
 fn rows_of_another_index_or_partition_are_refused() {
-    let (mut receiver, empty) = (receiver(), delivery(TokenRange::ALL, 2, 3));
+    let (mut receiver, empty) = (receiver(), delivery(KeySpan::ALL, 2, 3));
     let own = index_row(3, 99, None);
     let of_other_index = IndexRow { key: [&BY_SI.0.to_be_bytes(), &own.key[8..]].concat().into(), ..own.clone() };
     let no_row = IndexRow { key: "short".into(), ..own.clone() };

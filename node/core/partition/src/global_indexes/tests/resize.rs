@@ -3,6 +3,7 @@
 use super::*;
 use crate::testing::successors::{key_in_quarter, merge, split};
 use stator_commands::resize::Drain;
+use stator_item::KeyPosition;
 
 const MIDDLE: Token = Token(1 << 63);
 
@@ -14,7 +15,7 @@ fn put(leader: &mut Leader, quarter: u64, n: u32) {
 fn pending(source: &Leader) -> Delivery {
     let feed = ask(source, ReadFeed { index: BY_N, after: None, backfill: None, bytes_max: u64::MAX });
     let Feed { start_sequence, after, up_to, changes, page, .. } = *feed;
-    let (source, page) = (source.replica.state.tokens(), page.map(|(rows, _)| rows).unwrap_or_default());
+    let (source, page) = (source.replica.state.span(), page.map(|(rows, _)| rows).unwrap_or_default());
     Delivery { index: BY_N, source, start_sequence, after, up_to, changes, page }
 }
 
@@ -54,7 +55,7 @@ fn late_delivery_of_a_source_is_ignored_once_a_successor_has_delivered() {
     }
     assert_eq!(compare(&[&merged], &receiver), (0, 0));
     assert_eq!(receiver.replica.state.counts()[0].items, 2);
-    assert_eq!(receiver.replica.state.parts.received.0.ranges(TokenRange::ALL).len(), 1);
+    assert_eq!(receiver.replica.state.parts.received.0.ranges(KeySpan::ALL).len(), 1);
 }
 
 #[test]
@@ -65,8 +66,11 @@ fn position_of_a_range_is_the_highest_of_the_ranges_that_overlap_it() {
         let delivery = Delivery { index: BY_N, source, start_sequence, after: start_sequence, up_to, changes, page };
         let reply = send_write(&mut receiver, delivery);
         let ranges = receiver.replica.state.parts.received.0.ranges(range(0, 99)).into_iter();
-        let ranges = ranges.map(|(tokens, positions)| (tokens, positions.get(Token::MIN)));
-        (reply.up_to.0, ranges.map(|(tokens, up_to)| (tokens.first.0, tokens.last.0, up_to.0)).collect::<Vec<_>>())
+        let ranges = ranges.map(|(span, positions)| (span, positions.get(KeyPosition::MIN)));
+        (
+            reply.up_to.0,
+            ranges.map(|(span, up_to)| (span.first.token().0, span.last.token().0, up_to.0)).collect::<Vec<_>>(),
+        )
     };
     assert_eq!(deliver(range(0, 99), 5), (5, vec![(0, 99, 5)]));
     let divided = vec![(0, 39, 5), (40, 59, 8), (60, 99, 5)];
@@ -122,7 +126,7 @@ fn merged_index_partition_applies_only_the_changes_that_each_half_lacks() {
         let mut halves = split(&mut index_of(&described(1, &[BY_N]), BY_N), MIDDLE);
         let delivery = |up_to, changes: &[IndexRow], page: &[IndexRow]| {
             let (zero, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(up_to), changes.into(), page.into());
-            Delivery { index: BY_N, source: TokenRange::ALL, start_sequence: zero, after: zero, up_to, changes, page }
+            Delivery { index: BY_N, source: KeySpan::ALL, start_sequence: zero, after: zero, up_to, changes, page }
         };
         let [old, lacked, new] = [(1, ahead, 10), (2, behind, 20), (3, ahead, 30)]
             .map(|(sequence, token, bytes)| index_row(sequence, token, Some(bytes)));
@@ -133,7 +137,7 @@ fn merged_index_partition_applies_only_the_changes_that_each_half_lacks() {
         let reply = send_write(&mut merged, delivery(2, &[old.clone(), lacked], &[old]));
         assert_eq!((reply.up_to.0, merged.replica.state.counts()[0].bytes), (3, 20 + 30));
         send_write(&mut merged, delivery(3, &[], &[]));
-        let positions = merged.replica.state.parts.received.0.get(Token::MIN);
-        assert_eq!(positions.ranges(TokenRange::ALL), [(TokenRange::ALL, SequenceNumber(3))]);
+        let positions = merged.replica.state.parts.received.0.get(KeyPosition::MIN);
+        assert_eq!(positions.ranges(KeySpan::ALL), [(KeySpan::ALL, SequenceNumber(3))]);
     }
 }

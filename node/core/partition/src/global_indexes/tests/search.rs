@@ -50,7 +50,7 @@ fn run_search(cluster: &Cluster, index: TableId, search: &Search) -> (Vec<(f64, 
         let mut after = None;
         loop {
             let range = match &search.range {
-                SearchRange::Tokens(_) => SearchRange::Tokens(leader.replica.state.tokens()),
+                SearchRange::Span(_) => SearchRange::Span(leader.replica.state.span()),
                 SearchRange::Hash(_) => search.range.clone(),
             };
             let next = Search { range, after, distance_max: nearest.distance_max(), ..search.clone() };
@@ -83,7 +83,7 @@ fn distances_and_keys(found: &[(f64, Item)]) -> Vec<(f64, String)> {
 #[test]
 fn search_finds_the_same_nearest_items_for_any_byte_limit() {
     let cluster = cluster_with_vectors();
-    let all = search(SearchRange::Tokens(TokenRange::ALL));
+    let all = search(SearchRange::Span(KeySpan::ALL));
     let (whole, requests) = run_search(&cluster, NEAR_ALL, &all);
     assert_eq!(requests as u64, RECEIVERS);
     assert_eq!(whole.iter().map(|(distance, _)| *distance).collect::<Vec<_>>(), [0.0, 0.0, 1.0]);
@@ -124,11 +124,11 @@ fn vector_search_of_a_regular_index_and_scan_of_a_vector_index_are_refused() {
             cluster.receivers.values().find(|(owner, _)| *owner == index).expect("the index should have a partition");
         leader.read(command)
     };
-    let all = search(SearchRange::Tokens(TokenRange::ALL));
+    let all = search(SearchRange::Span(KeySpan::ALL));
     let refused = |outcome| matches!(outcome, Err(Refusal::Invalid(_)));
     assert!(refused(ask(BY_N, &Command::Search(Box::new(all.clone())))));
     assert!(refused(ask(NEAR, &Command::Search(Box::new(Search { vector: vec![1.0], ..all })))));
-    assert!(refused(ask(NEAR, &Command::Page(testing::page(0, PageRange::Tokens(TokenRange::ALL))))));
+    assert!(refused(ask(NEAR, &Command::Page(testing::page(0, PageRange::Span(KeySpan::ALL.into()))))));
 }
 
 /// Returns the single partition of the vector index `NEAR_ALL`, populated with the items in `puts`.
@@ -151,12 +151,8 @@ fn search_returns_the_requested_number_of_items_that_match_the_filter() {
         let mut all: Vec<f64> = all.into_iter().map(f64::from).collect();
         all.sort_by(f64::total_cmp);
         for (nearest_max, bytes_max) in (1..15).flat_map(|most| [(most, 1), (most, u64::MAX)]) {
-            let request = Search {
-                nearest_max,
-                bytes_max,
-                filter: filter.clone(),
-                ..search(SearchRange::Tokens(TokenRange::ALL))
-            };
+            let request =
+                Search { nearest_max, bytes_max, filter: filter.clone(), ..search(SearchRange::Span(KeySpan::ALL)) };
             let distances: Vec<f64> =
                 run_search(&cluster, NEAR_ALL, &request).0.iter().map(|(distance, _)| *distance).collect();
             assert_eq!(
@@ -174,9 +170,9 @@ fn vector_search_applies_its_limits_on_bytes_read_key_range_and_distance() {
         vector_partition(DistanceFunction::DotProduct, (1..=4).map(|a| put(&format!("put a={a} v=[{a},7]"))));
     let row_keys = own_rows(&index.replica, IndexNumber::ITEMS);
     let row_bytes = rows(&mut index.replica)[&row_keys[0][..]].len() as u64;
-    let token = |at: usize| stator_item::key::row_key_token(&row_keys[at]).unwrap().1.0;
-    let all = Search { vector: vec![1.0, 0.0], nearest_max: 9, ..search(SearchRange::Tokens(TokenRange::ALL)) };
-    let middle = Search { range: SearchRange::Tokens(range(token(1), token(2))), ..all.clone() };
+    let token = |at: usize| stator_item::key::row_key_position(&row_keys[at]).unwrap().1.token().0;
+    let all = Search { vector: vec![1.0, 0.0], nearest_max: 9, ..search(SearchRange::Span(KeySpan::ALL)) };
+    let middle = Search { range: SearchRange::Span(range(token(1), token(2))), ..all.clone() };
     for (request, scanned, stopped) in [
         (all.clone(), 0..4, None),
         (Search { bytes_max: row_bytes, ..all.clone() }, 0..1, Some(0)),
@@ -196,8 +192,8 @@ fn vector_search_applies_its_limits_on_bytes_read_key_range_and_distance() {
     let near = ask(&index, Search { distance_max: Some(-3.0), ..all.clone() });
     assert_eq!((near.nearest.iter().map(|one| one.distance).collect(), near.vectors_bytes), (vec![-4.0, -3.0], 32));
 
-    index.replica.state.progress.tokens = range(0, 0);
-    for range in [SearchRange::Tokens(range(0, 9)), SearchRange::Hash(KeyPart::String("p".to_owned()))] {
+    index.replica.state.progress.span = range(0, 0);
+    for range in [SearchRange::Span(range(0, 9)), SearchRange::Hash(KeyPart::String("p".to_owned()))] {
         assert_eq!(refusal(&mut index, Search { range, ..all.clone() }), Some(Refusal::StaleEpoch { current: 1 }));
     }
     assert!(!Command::from(all.clone()).must_be_strong());
@@ -208,7 +204,7 @@ fn vector_search_applies_its_limits_on_bytes_read_key_range_and_distance() {
 fn search_reply_ends_with_the_item_that_exceeds_the_size_limit() {
     let puts = (0..44).map(|a| padded(&format!("put a={a} v=[{a},0]"), SEARCH_BYTES_MAX / 42));
     let index = vector_partition(DistanceFunction::Euclidean, puts);
-    let all = Search { nearest_max: 99, ..search(SearchRange::Tokens(TokenRange::ALL)) };
+    let all = Search { nearest_max: 99, ..search(SearchRange::Span(KeySpan::ALL)) };
     assert_eq!(ask(&index, all.clone()).nearest.last().map(|last| last.distance), Some(41.0));
     let projection = Some(Projection::of(vec![Path::attribute("a".to_owned())]));
     assert_eq!(

@@ -4,11 +4,9 @@
 use super::*;
 use stator_commands::global_indexes::SessionError;
 
-const LEFT: Receiver = Receiver { partition: PartitionId(1), tokens: TokenRange { first: Token(0), last: Token(99) } };
-const RIGHT: Receiver =
-    Receiver { partition: PartitionId(2), tokens: TokenRange { first: Token(100), last: Token(199) } };
-const MERGED: Receiver =
-    Receiver { partition: PartitionId(3), tokens: TokenRange { first: Token(0), last: Token(199) } };
+const LEFT: Receiver = Receiver { partition: PartitionId(1), span: KeySpan::of_tokens(Token(0), Token(99)) };
+const RIGHT: Receiver = Receiver { partition: PartitionId(2), span: KeySpan::of_tokens(Token(100), Token(199)) };
+const MERGED: Receiver = Receiver { partition: PartitionId(3), span: KeySpan::of_tokens(Token(0), Token(199)) };
 const START_SEQUENCE: SequenceNumber = SequenceNumber(1);
 
 fn receivers() -> [Receiver; 2] {
@@ -26,7 +24,7 @@ fn rows_at(tokens: &[u64]) -> Vec<IndexRow> {
 
 fn positions(of: &[(Receiver, u64)]) -> Positions {
     let mut positions = Positions::default();
-    of.iter().for_each(|(receiver, to)| positions.raise(receiver.tokens, SequenceNumber(*to)));
+    of.iter().for_each(|(receiver, to)| positions.raise(receiver.span, SequenceNumber(*to)));
     positions
 }
 
@@ -92,7 +90,7 @@ fn index_replication_advances_only_after_every_index_partition_confirms_its_batc
 #[test]
 fn change_is_delivered_only_to_its_index_partition_however_many_there_are() {
     for count in [1, 32] {
-        let of = |number| Receiver { partition: PartitionId(number), tokens: TokenRange::slice(number, count) };
+        let of = |number| Receiver { partition: PartitionId(number), span: KeySpan::slice(number, count) };
         let (mut session, all) = (session(Backfill::Done), (0..count).map(of).collect::<Vec<_>>());
         // The first batch of a successor goes to all of them, so that their replicas can be checked.
         let first = Feed { delivered: Default::default(), ..feed(3, 3, &[]) };

@@ -12,7 +12,7 @@ fn receiver() -> Leader {
 }
 
 fn delivery(after: u64, up_to: u64) -> Command {
-    let source = TokenRange { first: Token(0), last: Token(99) };
+    let source = KeySpan::of_tokens(Token(0), Token(99));
     let (start_sequence, after, up_to) = (SequenceNumber(0), SequenceNumber(after), SequenceNumber(up_to));
     Command::Deliver(Box::new(Delivery {
         index: BY_N,

@@ -131,7 +131,10 @@ fn index_entry_has_both_keys_and_projected_attributes_and_is_updated_in_place() 
 
         let (key, part) = (&changes[0].key, |name: &str| KeyPart::from_value(&item("s=p i=3 x=4")[name]).unwrap());
         let hash = vec![part("s"), part("i")];
-        assert_eq!(stator_item::key::row_key_token(key), Ok((BY_SI, Token::of_all(&hash))));
+        assert_eq!(
+            stator_item::key::row_key_position(key).map(|(index, at)| (index, at.token())),
+            Ok((BY_SI, Token::of_all(&hash)))
+        );
         assert_eq!(AccessedKey::of_entry(&table, BY_SI, key), Some(AccessedKey { hash, range: vec![part("x")] }));
         assert_eq!(parse_row_key(&table, &table.global_indexes[0], key).unwrap().1, put("put a=1 r=2").key);
     }

@@ -1,10 +1,11 @@
 //! Compares paginated Query and Scan results with a sorted list, for all kinds of range, direction, limit and filter.
 
 mod edges;
+mod sort_keys;
 
 use crate::testing::{Leader, condition, item, page, table};
 use proptest::prelude::*;
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_commands::{
     Command, Refusal, Reply,
     items::{ItemsAs, Page, PageRange, PageReply, Position, Put},
@@ -169,7 +170,7 @@ proptest! {
     fn concatenated_pages_contain_exactly_the_requested_range(query in queries()) {
         let (leader, items) = filled();
         let hash_range = |hash| PageRange::Hash { hash: number(hash), range: query.range.clone() };
-        let mut first = page(query.index, query.hash.map_or(PageRange::Tokens(TokenRange::ALL), hash_range));
+        let mut first = page(query.index, query.hash.map_or(PageRange::Span(KeySpan::ALL.into()), hash_range));
         first.backward = query.backward;
         first.items_max = query.items_max;
         first.bytes_max = query.bytes_max;
@@ -272,13 +273,14 @@ fn page_resumes_from_a_nonexistent_start_key_in_every_output_format() {
 #[test]
 fn scan_segments_cover_the_table_and_stay_within_the_partition() {
     let (mut leader, items) = filled();
-    let segment =
-        |leader: &Leader, number| read(leader, &page(0, PageRange::Tokens(TokenRange::slice(number, 4)))).scanned_count;
+    let segment = |leader: &Leader, number| {
+        read(leader, &page(0, PageRange::Span(KeySpan::slice(number, 4).into()))).scanned_count
+    };
     assert_eq!((0..4).map(|number| segment(&leader, number)).sum::<u64>(), items.len() as u64);
-    leader.replica.state.progress.tokens = TokenRange::slice(1, 4);
+    leader.replica.state.progress.span = KeySpan::slice(1, 4);
     segment(&leader, 1);
-    for not_owned in [TokenRange::ALL, TokenRange::slice(0, 2), TokenRange::slice(2, 4)] {
-        let scan = Command::Page(page(0, PageRange::Tokens(not_owned)));
+    for not_owned in [KeySpan::ALL, KeySpan::slice(0, 2), KeySpan::slice(2, 4)] {
+        let scan = Command::Page(page(0, PageRange::Span(not_owned.into())));
         assert_eq!(leader.read(&scan), Err(Refusal::StaleEpoch { current: 1 }));
     }
 }
@@ -289,7 +291,7 @@ fn index_entry_without_its_item_causes_a_read_error() {
     let gone = items.iter().find(|item| item.contains_key("n")).expect("at least one item should be indexed");
     let key = stator_item::key::row_key(crate::testing::TABLE, IndexNumber::ITEMS, &primary_key(gone));
     leader.replica.store.rows.get_mut(&FamilyKind::Items).unwrap().remove(&key);
-    let mut query = page(1, PageRange::Tokens(TokenRange::ALL));
+    let mut query = page(1, PageRange::Span(KeySpan::ALL.into()));
     query.fetch_items = true;
     let read = leader.replica.state.for_reads().read(&Command::Page(query), &leader.replica.store);
     assert!(read.is_err());

@@ -32,14 +32,14 @@ impl Read for ReadDigest {
             return Ok(Err(refusal));
         }
         let Some(own) = state.parts.regions.region() else { return Ok(Err(not_replicated())) };
-        let (tokens, mut range) = (state.progress.tokens, self.range.clone());
-        if !tokens.contains(range.first_token()) {
+        let (span, mut range) = (state.progress.span, self.range.clone());
+        if !span.contains(range.first_position()) {
             return Ok(Err(Refusal::StaleEpoch { current: state.progress.epoch }));
         }
         if range.end.as_ref().is_some_and(|end| *end <= range.start) {
             return Ok(Err(Refusal::Invalid("the range of a digest is empty".to_owned())));
         }
-        range.shorten(tokens.last.0.checked_add(1).map(|next| Bytes::copy_from_slice(&next.to_be_bytes())));
+        range.shorten(span.last.next().map(|next| next.to_bytes().into()));
         let mut digest = Digest::default();
         if self.detail == Detail::SumsAndTombstones {
             read_tombstones(self, state, rows, &mut range, &mut digest)?;
@@ -60,7 +60,7 @@ fn read_tombstones(
     range: &mut KeyRange,
     digest: &mut Digest,
 ) -> Result<(), ReadError> {
-    let below_ms = read.watermark_ms.min(state.parts.regions.needed_from_ms(state.progress.tokens));
+    let below_ms = read.watermark_ms.min(state.parts.regions.needed_from_ms(state.progress.span));
     digest.bytes_read += scan(read, rows, (state.progress.table, TOMBSTONES), range, |row_key, stored| {
         let version = tombstones::version(stored)?;
         if version.wall_ms < below_ms {

@@ -60,7 +60,7 @@ fn repair(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, items: &[ItemRepai
     }
     let (mut effects, mut repaired, mut bytes) = (Effects::default(), RepairReply::default(), 0);
     for (index, ItemRepair { key, expected, action }) in (0..).zip(items) {
-        let table = reader.table_for(key.token())?;
+        let table = reader.table_for(key.position())?;
         let own = reader.region().ok_or_else(not_replicated)?;
         let row_key = item_row_key(table, key);
         if bytes >= MERGE_BYTES_MAX || reader.intent(&row_key).is_some() {

@@ -5,7 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 use proptest::prelude::*;
-use stator_catalog::{TokenRange, anti_entropy::Resolution};
+use stator_catalog::{KeySpan, anti_entropy::Resolution};
 use stator_changelog::{ChangedBy, SequenceNumber};
 use stator_commands::{
     global_indexes::Backfill,
@@ -60,7 +60,7 @@ fn deliver(leader: &mut Leader, ms: u64) {
     let copy = leader.replica.state.regions().next().expect("the table should be replicated").1;
     let to = SequenceNumber(0);
     send_write(leader, MoveRegionFeed { region: OTHER, to, watermark_ms: Some(ms), copy, copied: Backfill::Done });
-    send_write(leader, Watermark { region: OTHER, tokens: TokenRange::ALL, up_to_ms: ms });
+    send_write(leader, Watermark { region: OTHER, span: KeySpan::ALL, up_to_ms: ms });
 }
 
 proptest! {
@@ -76,12 +76,12 @@ proptest! {
         numbers.iter().for_each(|number| merge(&mut whole, *number, 500, Some(1)));
         let mut sum = Digest { end: Some(Bytes::new()), ..Digest::default() };
         for slice in 0..partitions {
-            let (id, tokens) = (TableId(TABLE.0 + 1), TokenRange::slice(slice, partitions));
+            let (id, span) = (TableId(TABLE.0 + 1), KeySpan::slice(slice, partitions));
             let described = stator_catalog::TableDescription { id, ..table(false, false) };
-            let mut part = replicated(Leader::with(Replica::of(PARTITION, id, tokens), described), OTHER, OWN);
+            let mut part = replicated(Leader::with(Replica::of(PARTITION, id, span), described), OTHER, OWN);
             numbers.iter().for_each(|number| merge(&mut part, *number, 500, Some(1)));
             while let Some(range) = sum.end.clone().map(|start| KeyRange { start, end: None })
-                && tokens.contains(range.first_token())
+                && span.contains(range.first_position())
             {
                 sum.append(*ask(&part, ReadDigest { range, bytes_max, ..read(501, Detail::Sums) }));
             }
@@ -132,7 +132,7 @@ fn anti_entropy_narrows_one_differing_item_in_100_down_to_fewer_than_10_keys() {
 
 #[test]
 fn checksum_request_is_refused_for_an_invalid_key_range_or_the_wrong_partition() {
-    let leader = Leader::with(Replica::of(PARTITION, TABLE, TokenRange::slice(1, 2)), table(false, false));
+    let leader = Leader::with(Replica::of(PARTITION, TABLE, KeySpan::slice(1, 2)), table(false, false));
     let mut leader = replicated(leader, OWN, OTHER);
     assert!(matches!(refusal(&mut leader, read(1, Detail::Sums)), Some(Refusal::StaleEpoch { .. })));
     let range = KeyRange { start: Bytes::from_static(&[0xf0]), end: Some(Bytes::from_static(&[0xe0])) };
@@ -260,7 +260,7 @@ fn repair_reports_an_item_locked_by_a_transaction_as_busy() {
     let mut leader = partition();
     merge(&mut leader, 1, 500, Some(1));
     let (home, writes) =
-        (ItemLocation { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+        (ItemLocation { table: TABLE, position: Token::MIN.start() }, vec![TransactionWrite::Put(put("put a=1"))]);
     let transaction = TransactionId { start_ts: version(1_000), number: 1 };
     send_write(&mut leader, Prepare { transaction, home, writes, request: None });
     assert_eq!(send_write(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete))).busy, [0]);

@@ -32,12 +32,12 @@ impl Regions {
             merged.sent.entry(*region).and_modify(|merged| merged.merge(sent));
         }
         for (&region, received) in &other.watermarks {
-            for &(tokens, up_to_ms) in received {
-                watermarks::record(&mut merged.watermarks, Watermark { region, tokens, up_to_ms });
+            for &(span, up_to_ms) in received {
+                watermarks::record(&mut merged.watermarks, Watermark { region, span, up_to_ms });
             }
         }
-        for &(tokens, up_to_ms) in &other.dropped {
-            watermarks::raise(&mut merged.dropped, tokens, up_to_ms);
+        for &(span, up_to_ms) in &other.dropped {
+            watermarks::raise(&mut merged.dropped, span, up_to_ms);
         }
         Regions(Some(Arc::new(merged)))
     }

@@ -9,13 +9,14 @@ use crate::{
     testing::{PARTITION, Replica},
 };
 use stator_commands::Close;
+use stator_item::Token;
 
-fn range(first: u64, last: u64) -> TokenRange {
-    TokenRange { first: Token(first), last: Token(last) }
+fn range(first: u64, last: u64) -> KeySpan {
+    KeySpan::of_tokens(Token(first), Token(last))
 }
 
 fn receive_watermark(leader: &mut Leader, region: RegionId, up_to_ms: u64) {
-    send_write(leader, Watermark { region, tokens: TokenRange::ALL, up_to_ms });
+    send_write(leader, Watermark { region, span: KeySpan::ALL, up_to_ms });
 }
 
 /// Marks all writes before `ms` as sent to and received from both other regions.
@@ -29,7 +30,7 @@ fn advance_watermarks(leader: &mut Leader, ms: u64) {
 /// Returns the tombstones that are no longer needed.
 fn old(leader: &Leader) -> Vec<Tombstone> {
     let state = &leader.replica.state;
-    let needed_from_ms = state.parts.regions.needed_from_ms(state.tokens());
+    let needed_from_ms = state.parts.regions.needed_from_ms(state.span());
     tombstones_of(leader).into_iter().filter(|tombstone| tombstone.version.wall_ms < needed_from_ms).collect()
 }
 
@@ -87,12 +88,12 @@ proptest! {
         advance(&mut leader, ONE, 0, Some(99), Backfill::Done);
         let mut by_token = [0; 12];
         for (first, more, up_to_ms) in received {
-            send_write(&mut leader, Watermark { region: ONE, tokens: range(first, first + more), up_to_ms });
+            send_write(&mut leader, Watermark { region: ONE, span: range(first, first + more), up_to_ms });
             by_token[first as usize..=(first + more) as usize].iter_mut().for_each(|ms| *ms = up_to_ms.max(*ms));
             let needed_from_ms = leader.replica.state.parts.regions.needed_from_ms(range(2, 6));
             prop_assert_eq!(Some(&needed_from_ms), by_token[2..=6].iter().min());
         }
-        let elsewhere = Watermark { region: ONE, tokens: range(7, 9), up_to_ms: 9 };
+        let elsewhere = Watermark { region: ONE, span: range(7, 9), up_to_ms: 9 };
         prop_assert!(changes_nothing(&mut leader, elsewhere));
     }
 }
@@ -100,8 +101,8 @@ proptest! {
 #[test]
 fn recording_replication_progress_for_a_key_range_drops_the_records_of_its_subranges() {
     let mut recorded = watermarks::Watermarks::new();
-    for (tokens, up_to_ms) in [(range(0, 4), 1), (range(5, 9), 2), (range(0, 9), 2), (range(0, 9), 2)] {
-        watermarks::record(&mut recorded, Watermark { region: ONE, tokens, up_to_ms });
+    for (span, up_to_ms) in [(range(0, 4), 1), (range(5, 9), 2), (range(0, 9), 2), (range(0, 9), 2)] {
+        watermarks::record(&mut recorded, Watermark { region: ONE, span, up_to_ms });
     }
     assert_eq!(recorded[&ONE], [(range(0, 9), 2)]);
 }

@@ -2,6 +2,7 @@
 
 use super::{helpers::*, *};
 use stator_commands::regions::ItemVersion;
+use stator_item::Token;
 
 const DEPARTED: RegionId = RegionId(1 << 31 | 9);
 
@@ -9,7 +10,7 @@ const DEPARTED: RegionId = RegionId(1 << 31 | 9);
 fn exchange(leader: &mut Leader) {
     for region in [ONE, OTHER] {
         advance(leader, region, 0, Some(3_000), Backfill::Done);
-        send_write(leader, Watermark { region, tokens: TokenRange::ALL, up_to_ms: 3_000 });
+        send_write(leader, Watermark { region, span: KeySpan::ALL, up_to_ms: 3_000 });
     }
 }
 
@@ -36,7 +37,7 @@ fn is_ignored(leader: &mut Leader, item: ItemVersion) -> bool {
 /// Returns puts of those of the items 0 to 19 that belong to the partition.
 fn puts(leader: &Leader, wall_ms: u64, region: RegionId) -> Merge {
     let items = (0..20).map(|a| written(&format!("put a={a}"), wall_ms, region));
-    Merge { items: items.filter(|item| leader.replica.state.tokens().contains(item.key.token())).collect() }
+    Merge { items: items.filter(|item| leader.replica.state.span().contains(item.key.position())).collect() }
 }
 
 #[test]
@@ -65,7 +66,7 @@ fn old_write_is_ignored_while_the_drop_is_in_flight_and_after_the_sender_lowers_
     let old = puts(&leader, 1_500, ONE);
     send_writes(&mut leader, [Command::from(drop), old.clone().into()]);
     assert!(rows(&mut leader.replica).is_empty());
-    send_write(&mut leader, Watermark { region: ONE, tokens: TokenRange::ALL, up_to_ms: 1_000 });
+    send_write(&mut leader, Watermark { region: ONE, span: KeySpan::ALL, up_to_ms: 1_000 });
     send_write(&mut leader, replicate_to(2, &[ONE], &[OTHER]));
     leader.discard_in_flight();
     assert_eq!(send_write(&mut leader, old).replayed, 20);
@@ -85,7 +86,7 @@ fn write_of_a_new_replica_with_a_slow_clock_is_applied() {
     let mut leader = after_drop();
     let new = RegionId(1 << 31 | 4);
     send_write(&mut leader, replicate_to(2, &[ONE, OTHER, new], &[]));
-    send_write(&mut leader, Watermark { region: new, tokens: TokenRange::ALL, up_to_ms: 1_000 });
+    send_write(&mut leader, Watermark { region: new, span: KeySpan::ALL, up_to_ms: 1_000 });
     assert!(!is_ignored(&mut leader, written("put a=1", 1_000, new)));
 }
 

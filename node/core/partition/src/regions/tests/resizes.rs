@@ -3,6 +3,7 @@
 use super::{helpers::*, *};
 use crate::regions::feeds::LOG_BYTES_MAX;
 use stator_commands::{regions::FenceWrites, resize::Drain};
+use stator_item::Token;
 
 fn split(source: &mut Leader) -> [Leader; 2] {
     resize(&mut [source], Some(Token(1 << 63))).try_into().ok().unwrap()
@@ -77,7 +78,7 @@ fn successor_drops_no_tombstone_of_its_sibling_and_inherits_the_fence() {
     let mut source = filled();
     for region in [ONE, OTHER] {
         advance(&mut source, region, 0, Some(3_000), Backfill::Done);
-        send_write(&mut source, Watermark { region, tokens: TokenRange::ALL, up_to_ms: 3_000 });
+        send_write(&mut source, Watermark { region, span: KeySpan::ALL, up_to_ms: 3_000 });
     }
     send_write(&mut source, FenceWrites::UntilReplicate { version: 1 });
     let tombstones = tombstones_of(&source);
@@ -102,14 +103,14 @@ fn merge_takes_the_lower_watermark_and_the_higher_floor_and_restarts_an_unfinish
         advance(ahead, ONE, 0, Some(7_000), Backfill::Done);
         advance(behind, ONE, 0, Some(6_000), some);
         for (half, up_to_ms) in [(ahead, 5_000), (behind, 4_000)] {
-            let tokens = half.replica.state.tokens();
-            send_write(half, Watermark { region: ONE, tokens, up_to_ms });
+            let span = half.replica.state.span();
+            send_write(half, Watermark { region: ONE, span, up_to_ms });
         }
         let mut merged = resize(&mut [&mut left, &mut right], None).remove(0);
         let cursor = sent(&merged, ONE);
         assert_eq!((cursor.cursor.0, cursor.watermark_ms, cursor.copied), (last, 6_000, nothing_copied()));
         assert_eq!(merged.replica.state.parts.regions.floor_ms(), 9_000);
         advance(&mut merged, ONE, 0, None, Backfill::Done);
-        assert_eq!(merged.replica.state.parts.regions.needed_from_ms(TokenRange::ALL), 4_000);
+        assert_eq!(merged.replica.state.parts.regions.needed_from_ms(KeySpan::ALL), 4_000);
     }
 }

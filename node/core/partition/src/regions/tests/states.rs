@@ -41,7 +41,7 @@ fn region_is_not_sent_a_watermark_while_writes_are_unsent_or_a_transaction_is_op
     assert!(fixture.feed(0, 1).watermark_ms.is_some());
     let Command::Put(put) = command("put a=1") else { panic!("expected a put command") };
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
-    let home = ItemLocation { table: TABLE, token: Token::MIN };
+    let home = ItemLocation { table: TABLE, position: Token::MIN.start() };
     let prepare = Prepare { transaction, home, writes: vec![TransactionWrite::Put(put)], request: None };
     fixture.0[0].write(&prepare.into()).expect("the prepare should succeed");
     assert_eq!(fixture.feed(0, 1).watermark_ms, None, "an open intent should hold back the watermark");
@@ -148,7 +148,7 @@ fn partition_that_blocks_new_writes_reports_drained_only_after_its_transactions_
     let (mut leader, fence) = (helpers::joined(), FenceWrites::UntilReplicate { version: 1 });
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let (home, writes) =
-        (ItemLocation { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+        (ItemLocation { table: TABLE, position: Token::MIN.start() }, vec![TransactionWrite::Put(put("put a=1"))]);
     leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
     assert!(!send_write(&mut leader, fence), "an in-flight intent should prevent draining");
     assert!(!send_write(&mut leader, fence), "an applied intent should prevent draining");
@@ -163,7 +163,7 @@ fn prepared_transaction_can_finish_after_new_writes_are_permanently_blocked() {
     let (mut leader, fence) = (Leader::of(table(false, false)), FenceWrites::Permanently);
     let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let (home, writes) =
-        (ItemLocation { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+        (ItemLocation { table: TABLE, position: Token::MIN.start() }, vec![TransactionWrite::Put(put("put a=1"))]);
     leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
     leader.evaluate(&fence.into());
     for ctx in ["in flight", "applied"] {

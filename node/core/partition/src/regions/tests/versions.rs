@@ -14,6 +14,7 @@ use stator_commands::{
     archive::Fill,
     regions::{Conflict, ItemVersion, MERGE_ITEMS_MAX},
 };
+use stator_item::Token;
 use stator_rows::tombstones;
 
 fn version_of_put(leader: &mut Leader, line: &str) -> Timestamp {
@@ -135,6 +136,6 @@ fn writes_from_another_region_keep_local_indexes_and_item_collection_sizes_consi
         matches!(refusal(&mut leader, many(1)), Some(Refusal::Unavailable(_))),
         "an in-flight end of replication should refuse merges"
     );
-    leader.replica.state.progress.tokens.last = Token::MIN;
+    leader.replica.state.progress.span.last = Token::MIN.end();
     assert_eq!(refusal(&mut leader, many(1)), Some(Refusal::StaleEpoch { current: 1 }));
 }

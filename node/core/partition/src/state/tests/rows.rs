@@ -21,13 +21,13 @@ fn half(number: u64) -> Leader {
     let more = |number| LocalIndex { number: IndexNumber(number), ..table.local_indexes[0].clone() };
     let more = [4, 5].map(more);
     table.local_indexes.extend(more);
-    let tokens = TokenRange::slice(number, 2);
+    let span = KeySpan::slice(number, 2);
     // The TTL index is divided into ranges of partition key hashes. Start the partition in the middle of such a range.
-    let first = (0..20).map(|a| key_of(&format!("a={a}")).token()).filter(|token| tokens.contains(*token)).min();
-    let tokens = TokenRange { first: first.expect("both halves contain items"), ..tokens };
-    let mut leader = Leader::with(Replica::of(PartitionId(number), TABLE, tokens), table);
+    let first = (0..20).map(|a| key_of(&format!("a={a}")).position()).filter(|at| span.contains(*at)).min();
+    let span = KeySpan { first: first.expect("both halves contain items").token().start(), ..span };
+    let mut leader = Leader::with(Replica::of(PartitionId(number), TABLE, span), table);
     leader.write(&replicate()).unwrap();
-    for a in (0..20).filter(|a| tokens.contains(key_of(&format!("a={a}")).token())) {
+    for a in (0..20).filter(|a| span.contains(key_of(&format!("a={a}")).position())) {
         written(&mut leader, &format!("put a={a} r=1 n=1 s=x i=1 t=99"));
         written(&mut leader, &format!("delete a={a} r=2"));
     }
@@ -46,7 +46,7 @@ fn key_ranges_of_a_partition_contain_all_its_rows_and_none_of_another_partition(
     assert_eq!(indexes, (0..=5).map(IndexNumber).chain([COLLECTION_SIZES, EXPIRIES, TOMBSTONES]).collect());
     for half in &halves {
         let state = &half.replica.state;
-        for bounds in [state.items_bounds(), every_items_bounds(TABLE, state.tokens())] {
+        for bounds in [state.items_bounds(), every_items_bounds(TABLE, state.span())] {
             let holds = |key: &&Vec<u8>| bounds.iter().any(|(start, end)| *key >= start && Some(*key) < end.as_ref());
             assert_eq!(all.iter().filter(holds).cloned().collect::<Vec<_>>(), row_keys(half));
         }
@@ -68,10 +68,7 @@ fn deleting_a_partition_keeps_the_rows_of_other_partitions_in_the_same_store() {
 fn global_index_partition_has_no_counts_or_key_ranges_for_local_indexes() {
     let state = index_leader(rich_table()).replica.state;
     assert_eq!(state.counts(), [IndexCount::default()]);
-    assert_eq!(
-        state.items_bounds(),
-        [key::token_bounds(GLOBAL, IndexNumber::ITEMS, state.tokens().first, state.tokens().last)]
-    );
+    assert_eq!(state.items_bounds(), [state.span().bounds(GLOBAL, IndexNumber::ITEMS)]);
 }
 
 #[test]

@@ -7,16 +7,16 @@ use crate::{
     transactions::{journal::Journal, requests::Requests},
 };
 use stator_commands::transactions::TransactionId;
-use stator_item::Token;
+use stator_item::KeyPosition;
 
-/// Returns the state of the successor that `owns` a part of the source's partition key hashes.
+/// Returns the state of the successor that `owns` a part of the source's keys.
 ///
 /// Intents follow their item. Decisions do not name the first item of their transaction, so both successors get
 /// them, and each finishes and drops its copy of a commit record.
-pub(super) fn half(source: &Transactions, at: &Split, owns: impl Fn(Token) -> bool) -> Transactions {
+pub(super) fn half(source: &Transactions, at: &Split, owns: impl Fn(KeyPosition) -> bool) -> Transactions {
     let mut half = Transactions { aborted: source.aborted.clone(), ..Transactions::default() };
     half.open.committed = source.open.committed.clone();
-    for (row_key, intent) in source.open.intents.iter().filter(|(_, intent)| owns(intent.key.token())) {
+    for (row_key, intent) in source.open.intents.iter().filter(|(_, intent)| owns(intent.key.position())) {
         half.add_intent(row_key.clone(), intent.clone());
     }
     half.requests = source.requests.clone();

@@ -35,7 +35,7 @@ fn commit_timestamp_exceeds_prepare_timestamps_and_commit_record_lists_participa
             let timestamp = leader.replica.state.last_timestamp();
             assert!(timestamp > prepared.max(before));
             let committed =
-                CommitRecord { timestamp, participants: vec![ItemLocation { token: Token(token), ..HOME }] };
+                CommitRecord { timestamp, participants: vec![ItemLocation { position: Token(token).start(), ..HOME }] };
             assert_eq!(decision_of(&leader, 1), Some(Decision::Committed(committed.clone())));
             assert_eq!(decision_of(&leader, 1).and_then(|decision| decision.committed()), Some(timestamp));
             assert_eq!(decision_of(&leader, 2), None);
@@ -57,7 +57,7 @@ fn prepared_transaction_gets_a_later_timestamp_and_is_tracked_until_it_finishes(
     let prepare = Prepare { transaction, home, writes: writes(&["check a=1 if attribute_exists(a)"]), request: None };
     assert!(matches!(leader.write(&prepare.into()), Ok(Reply::Prepared(prepared)) if prepared.timestamp > before));
     assert!(!leader.replica.state.has_no_unfinished_transactions());
-    let location = ItemLocation { table: TABLE, token: key("a=1").token() };
+    let location = ItemLocation { table: TABLE, position: key("a=1").position() };
     let unfinished: Vec<_> = leader.replica.state.unfinished_transactions().collect();
     assert_eq!(unfinished, [UnfinishedTransaction::Intent { transaction, home, location }]);
     assert_eq!(unfinished[0].waits_for(), [home]);
@@ -114,7 +114,7 @@ fn forget_command_deletes_commit_records_but_keeps_abort_records() {
 fn transaction_with_a_key_outside_the_partition_fails_as_a_whole_with_stale_epoch() {
     let mut leader = Leader::of(table(false, false));
     let token = key("a=1").token();
-    leader.replica.state.progress.tokens = stator_catalog::TokenRange { first: token, last: token };
+    leader.replica.state.progress.span = stator_catalog::KeySpan::of_tokens(token, token);
     leader.replica.state.progress.epoch = 3;
     let (lines, stale) = (["put a=1", "put a=2"], Err(Refusal::StaleEpoch { current: 3 }));
     assert_eq!(leader.write(&one(&lines, None)), stale);

@@ -104,7 +104,7 @@ fn descendants_stay_closed_until_their_ancestor_has_retired() {
         execute_to_end(&cluster.node(1), &plan).await;
         // Retire the left successor in the catalog only, because the late node could not get ready for its split.
         let PartitionDescription { id, epoch, .. } = plan.successors[0];
-        cluster.change(Change::Resize(ResizeChange::PlanSplit { partition: id, epoch, cut: Token(1) })).await;
+        cluster.change(Change::Resize(ResizeChange::PlanSplit { partition: id, epoch, cut: Token(1).start() })).await;
         let second = Resizes(&cluster.catalog()).plan_of(id).unwrap().id();
         let host = cluster.node(late).host.clone();
         sleep(SECOND).await;

@@ -132,7 +132,7 @@ async fn index_partition_reports_throttling_in_its_load_only_if_a_delivery_excee
         let source = Node::standalone(2).machine(&partition());
         apply(&source, indexed(1));
         (0..4).for_each(|number| apply(&source, large("a", number, item_bytes)));
-        let receiver = partition_of(INDEXES[0], 20, TokenRange::ALL);
+        let receiver = partition_of(INDEXES[0], 20, KeySpan::ALL);
         let index =
             Setup { partition: receiver.clone(), ..throttling(Throttling::Enforce, indexed(1)) }.single_voter().await;
         index.replica.ask(deliver(&source, &receiver)).await.unwrap();
@@ -145,7 +145,7 @@ async fn table_writes_are_throttled_while_an_index_partition_is_out_of_capacity(
     let source = Node::standalone(2).machine(&partition());
     apply(&source, indexed(1));
     (0..4).for_each(|number| apply(&source, large("a", number, 390_000)));
-    let receiver = partition_of(INDEXES[0], 20, TokenRange::ALL);
+    let receiver = partition_of(INDEXES[0], 20, KeySpan::ALL);
     let index =
         Setup { partition: receiver.clone(), ..throttling(Throttling::Enforce, indexed(1)) }.single_voter().await;
     let full_for = index.replica.ask(deliver(&source, &receiver)).await.unwrap().full_for;
@@ -153,7 +153,7 @@ async fn table_writes_are_throttled_while_an_index_partition_is_out_of_capacity(
 
     let host = throttling(Throttling::Enforce, indexed(1)).single_voter().await;
     for time in [full_for, Duration::ZERO] {
-        host.node.deps.meters.record_index_full((TABLE, INDEXES[0]), receiver.tokens, time, host.node.clock.elapsed());
+        host.node.deps.meters.record_index_full((TABLE, INDEXES[0]), receiver.span, time, host.node.clock.elapsed());
     }
     sleep(500 * MS).await;
     assert_eq!(throttled(host.send(put("a", 1)).await), Some((CapacityKind::Write, Some("index10".to_owned()))));
@@ -194,8 +194,8 @@ async fn throughput_capacity_moves_to_the_new_leader_after_a_leadership_transfer
 
 #[tokio::test(start_paused = true)]
 async fn partition_with_half_the_key_space_gets_half_the_table_capacity() {
-    let tokens = [0, 1].map(|half| TokenRange::slice(half, 2)).into_iter().find(|half| half.contains(key("a").token()));
-    let partition = partition_of(TABLE, 8, tokens.unwrap());
+    let span = [0, 1].map(|half| KeySpan::slice(half, 2)).into_iter().find(|half| half.contains(key("a").position()));
+    let partition = partition_of(TABLE, 8, span.unwrap());
     let host = Setup { partition, ..throttling(Throttling::Enforce, one_unit_table()) }.single_voter().await;
     host.send(large("a", 1, TEN_UNITS)).await.unwrap();
     for (seconds, is_throttled) in [(18, true), (2, false)] {

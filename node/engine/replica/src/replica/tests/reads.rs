@@ -17,8 +17,9 @@ use stator_item::IndexNumber;
 fn scan(backward: bool) -> Page {
     Page {
         index: IndexNumber::ITEMS,
-        range: PageRange::Tokens(TokenRange::ALL),
+        range: PageRange::Span(KeySpan::ALL.into()),
         after: None,
+        from: None,
         backward,
         items_max: None,
         bytes_max: u64::MAX,
@@ -61,7 +62,7 @@ async fn reads_return_cached_and_uncached_rows_and_scans_run_forward_and_backwar
         }
     }
     host.send(put("b", 2)).await.unwrap();
-    let in_order = if key("a").token() < key("b").token() { [1, 2] } else { [2, 1] };
+    let in_order = if key("a").position() < key("b").position() { [1, 2] } else { [2, 1] };
     assert_eq!(numbers(host.send(scan(false)).await.unwrap()), in_order);
     assert_eq!(numbers(host.send(scan(true)).await.unwrap()), [in_order[1], in_order[0]]);
 }

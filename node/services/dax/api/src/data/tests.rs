@@ -151,7 +151,7 @@ fn dax_query_reply_has_items_with_their_keys_and_the_last_evaluated_key() {
         stopped: Some(Position { key, index_range: None, index_key: Vec::new() }),
         ..PageReply::default()
     };
-    paging.absorb(stator_catalog::TokenRange::ALL, found);
+    paging.absorb(stator_catalog::KeySpan::ALL, found);
     let mut reply = Reply::new(&Ids);
     reply_to_page(&paging, &request, &table(), &mut reply).expect("the reply should encode");
     let expected = "80 a4 07 81 82 466161c21c0010 43036179 08 01 09 466161c21c0010 0a 02";

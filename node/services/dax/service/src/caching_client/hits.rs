@@ -9,7 +9,7 @@ use bytes::Bytes;
 use stator_catalog::ConsistencyLevel;
 use stator_cluster::ReplyKey;
 use stator_commands::{Command, Reply, codec};
-use stator_item::{IndexNumber, TableId, Token, key};
+use stator_item::{IndexNumber, KeyPosition, TableId, key};
 use stator_mutants::Mutant;
 use stator_replica::WaitPolicy;
 use std::sync::Arc;
@@ -33,14 +33,14 @@ impl Accelerator {
     /// read only once takes no extra memory.
     pub(super) fn encoded_reply(
         &self,
-        (table, token, command): (TableId, Token, &Command),
+        (table, position, command): (TableId, KeyPosition, &Command),
         level: ConsistencyLevel,
         reply_key: ReplyKey<'_>,
         encode: &dyn Fn(Reply) -> Option<Vec<u8>>,
     ) -> Option<Bytes> {
         let (key, kind) = match command {
             Command::Get(get) => (key::row_key(table, IndexNumber::ITEMS, &get.key), Kind::Item),
-            page => page_key(self.node.catalog().routing().partition(table, token)?, token, page),
+            page => page_key(self.node.catalog().routing().partition(table, position)?, position, page),
         };
         let entry = self.valid_entry(&key, level)?;
         let reply = match (&entry.value, command) {

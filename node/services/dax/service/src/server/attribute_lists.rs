@@ -150,7 +150,7 @@ impl AttributeLists {
         id: u64,
         deadline: Deadline,
     ) -> Result<Option<AttributeNames>, ApiError> {
-        let (key, target) = (key(id), (table, key(id).token()));
+        let (key, target) = (key(id), (table, key(id).position()));
         let result = self
             .partition_client
             .ask(target, Get { key, projection: None }, Consistency::Strong, deadline)
@@ -213,7 +213,7 @@ impl AttributeLists {
         let missing = Condition::test(Test::NotExists(Path::attribute(SystemTable::HASH)));
         let options = WriteOptions { condition: Some(missing), ..WriteOptions::default() };
         let put = Put { key: key(id), item: row::item_encoding(&item).into(), options };
-        match self.partition_client.ask((table, key(id).token()), put, Consistency::Strong, deadline).await {
+        match self.partition_client.ask((table, key(id).position()), put, Consistency::Strong, deadline).await {
             Ok(_) => {
                 self.add_to_cache(table, id, names.clone());
                 Ok(true)

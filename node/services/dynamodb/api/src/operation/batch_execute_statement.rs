@@ -183,12 +183,12 @@ fn plan(
 ) -> Result<(BatchCommand, Option<ItemSelect>), ApiError> {
     let table = tables.get(&bound.table.name).ok_or_else(ApiError::no_such_table)?.as_ref().map_err(Clone::clone)?;
     if let Some(routed) = bound.write(table)? {
-        let (token, command, consistency) = (routed.token, routed.command, ReadConsistency::Strong);
-        return Ok((BatchCommand { table: table.id, token, consistency, command }, None));
+        let (position, command, consistency) = (routed.position, routed.command, ReadConsistency::Strong);
+        return Ok((BatchCommand { table: table.id, position, consistency, command }, None));
     }
     let (get, selecting) = bound.batch_get(table)?;
-    let (token, command) = (get.key.token(), Command::Get(get));
-    Ok((BatchCommand { table: table.id, token, consistency: *consistency, command }, Some(selecting)))
+    let (position, command) = (get.key.position(), Command::Get(get));
+    Ok((BatchCommand { table: table.id, position, consistency: *consistency, command }, Some(selecting)))
 }
 
 /// Returns a statement's result and the capacity that it consumed.

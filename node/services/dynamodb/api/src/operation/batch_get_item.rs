@@ -124,7 +124,7 @@ impl BatchGetItem {
                 }
                 commands.push(BatchCommand {
                     table: description.id,
-                    token: key.token(),
+                    position: key.position(),
                     consistency: keys.consistency,
                     command: Command::Get(Get { key, projection: projection.cloned() }),
                 });

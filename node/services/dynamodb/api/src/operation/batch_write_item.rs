@@ -128,7 +128,7 @@ impl BatchWriteItem {
                 let options = WriteOptions { collection_size, ..WriteOptions::default() };
                 commands.push(BatchCommand {
                     table: description.id,
-                    token: key.token(),
+                    position: key.position(),
                     consistency: ReadConsistency::Strong,
                     command: match request {
                         WriteRequest::Put(item) => Command::Put(Put { key, item: item_encoding(item).into(), options }),

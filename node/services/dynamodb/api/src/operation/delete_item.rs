@@ -58,7 +58,7 @@ impl OneItem for DeleteItem {
         check_serving(table)?;
         let key = attributes::parse_key(&self.key, &table.key)?;
         Ok(RoutedCommand {
-            token: key.token(),
+            position: key.position(),
             command: Command::Delete(Delete { key, options: self.write.options(table)? }),
         })
     }

@@ -70,7 +70,7 @@ impl OneItem for GetItem {
         let key = attributes::parse_key(&self.key, &table.key)?;
         attributes::refuse_paths_into_keys(self.projection.iter().flat_map(Projection::paths), table)?;
         let projection = self.projection.as_ref().filter(|_| !self.returns_whole_item).cloned();
-        Ok(RoutedCommand { token: key.token(), command: Command::Get(Get { key, projection }) })
+        Ok(RoutedCommand { position: key.position(), command: Command::Get(Get { key, projection }) })
     }
 
     fn render(

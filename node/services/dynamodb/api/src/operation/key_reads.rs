@@ -20,7 +20,7 @@ use stator_commands::{
 };
 use stator_expression::Condition;
 use stator_item::row::item_encoding;
-use stator_item::{Key, KeyPart, TableId, Token};
+use stator_item::{Key, KeyPart, KeyPosition, TableId};
 use stator_partiql::KeyRange;
 
 /// Maximum number of primary keys that are read concurrently.
@@ -39,6 +39,8 @@ pub struct KeyReads<'s> {
     next: usize,
     /// The last key that was read in the range `next`, if any.
     after: Option<Position>,
+    /// The position at which that range continues in another partition, and the bytes read of it before there.
+    rest: Option<(KeyPosition, u64)>,
     state: State,
     items_left: Option<u64>,
     bytes_left: u64,
@@ -71,6 +73,7 @@ impl<'s> KeyReads<'s> {
             view,
             next: 0,
             after: None,
+            rest: None,
             state: State::Reading,
             items_left: options.items_max,
             bytes_left: PAGE_BYTES_MAX,
@@ -139,9 +142,12 @@ impl<'s> KeyReads<'s> {
         self.remaining().len()
     }
 
-    /// Returns the partition key hash (token) of each key and range that the page may still read, in reading order.
-    pub fn remaining_tokens(&self) -> impl Iterator<Item = Token> {
-        self.remaining().iter().filter_map(|range| Some(Token::of(&KeyPart::from_value(range.hash)?)))
+    /// Returns a position in or near each key and range that the page may still read, in reading order.
+    pub fn remaining_positions(&self) -> impl Iterator<Item = KeyPosition> {
+        self.remaining().iter().filter_map(|range| {
+            let sort_key = range.range.single_value().and_then(KeyPart::from_value);
+            Some(KeyPosition::of(&[KeyPart::from_value(range.hash)?], sort_key.as_slice()))
+        })
     }
 
     /// Returns the commands that read the next primary keys: as many as fit the page if each has an item of
@@ -153,7 +159,7 @@ impl<'s> KeyReads<'s> {
         let count = self.items_left.unwrap_or(u64::MAX).min(by_size).min(CONCURRENT_KEYS_MAX);
         let command = |key: Key| BatchCommand {
             table: self.table.id,
-            token: key.token(),
+            position: key.position(),
             consistency: self.template.consistency,
             command: Command::Get(Get { key, projection: None }),
         };
@@ -200,31 +206,44 @@ impl<'s> KeyReads<'s> {
     pub fn page(&self) -> Result<RoutedCommand, ApiError> {
         let next = self.remaining().first().ok_or_else(ApiError::internal)?;
         let (hash, range) = (self.hash(next)?, next.range.condition());
-        let token = Token::of(&hash);
         let range = match self.view.global {
             Some(_) => PageRange::Compound { hash: vec![hash], equal: Vec::new(), range },
             None => PageRange::Hash { hash, range },
         };
         let mut page = self.template.page(range, self.after.clone(), self.items_left, self.bytes_left);
+        page.from = self.rest.map(|(position, _)| Box::new(position));
+        let position = page.keys().query_start().ok_or_else(ApiError::internal)?;
         let bounds = self.view.ranges().first().and_then(|attribute| next.range.filter(&attribute.name));
         page.filter = Condition::all(page.filter.take().into_iter().chain(bounds));
         if self.state == State::CheckingEnd {
             page = Page { items_max: Some(1), items_as: ItemsAs::Count, fetch_items: false, ..page };
         }
-        Ok(RoutedCommand { token, command: Command::Page(page) })
+        Ok(RoutedCommand { position, command: Command::Page(page) })
+    }
+
+    /// Returns the bytes that earlier partitions have read of the range that [`page`](KeyReads::page) continues.
+    pub fn range_bytes(&self) -> u64 {
+        self.rest.map_or(0, |(_, bytes)| bytes)
     }
 
     /// Adds the reply to [`page`](KeyReads::page).
     pub fn absorb_page(&mut self, reply: PageReply) {
+        let range_bytes = self.range_bytes() + reply.read_bytes;
+        self.rest = reply.rest.map(|position| (*position, range_bytes));
         if self.state == State::CheckingEnd {
-            self.state = State::Full;
-            self.next += usize::from(reply.scanned_count == 0);
+            if self.rest.is_none() {
+                self.state = State::Full;
+                self.next += usize::from(reply.scanned_count == 0);
+            }
             return;
         }
-        self.template.add_consumed(reply.read_bytes, &reply.fetched_bytes, &mut self.consumed);
         self.spend(reply.scanned_count, reply.read_bytes + reply.fetched_bytes.iter().sum::<u64>());
         self.items.extend(reply.items);
-        self.advance(reply.stopped);
+        // Only a local index fetches items, and its range is in one partition.
+        if self.rest.is_none() {
+            self.template.add_consumed(range_bytes, &reply.fetched_bytes, &mut self.consumed);
+            self.advance(reply.stopped);
+        }
     }
 
     fn spend(&mut self, items: u64, bytes: u64) {

@@ -5,13 +5,13 @@ use super::condition_keys::{ALL_ATTRIBUTES, ALL_PROJECTED_ATTRIBUTES, SPECIFIC_A
 use super::expressions;
 use super::legacy;
 use super::model::{ReadConsistency, TableReference};
-use super::paging::{Paging, ReadRange, Template, is_table_key};
+use super::paging::{Paging, Template, is_table_key};
 use super::{ItemAccess, TableAction};
 use crate::capacity::CapacityDetail;
 use crate::error_table::ApiError;
 use stator_aws::reader::Members;
 use stator_catalog::{GlobalIndex, IndexProjection, KeyAttribute, LocalIndex, TableDescription};
-use stator_commands::items::{ItemsAs, Position};
+use stator_commands::items::{ItemsAs, PageRange, Position};
 use stator_expression::{Condition, Kind, Path, Placeholders, Projection};
 use stator_item::{IndexNumber, Item};
 use std::collections::BTreeSet;
@@ -209,7 +209,7 @@ impl PageMembers {
         &self,
         table: &TableDescription,
         view: &IndexView<'_>,
-        read_range: ReadRange,
+        read_range: PageRange,
         after: Option<Position>,
         backward: bool,
     ) -> Result<Paging, ApiError> {

@@ -1,8 +1,8 @@
 //! The state machine that runs one Query or Scan across partitions. It decides which page to request next and when to
 //! stop.
 //!
-//! It stops at `Limit`, after the item that reaches 1 MB, at the end of the requested range, or soon after it has read
-//! [`SCAN_PARTITIONS_MAX`] partitions.
+//! It stops at `Limit`, after the item that reaches 1 MB, at the end of the requested range, or soon after a Scan has
+//! read [`SCAN_PARTITIONS_MAX`] partitions.
 
 mod sparse;
 
@@ -13,33 +13,17 @@ use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use bytes::Bytes;
 use stator_aws::render::{self, Object};
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
 use stator_commands::{
     Command,
-    items::{ItemsAs, Page, PageRange, PageReply, Position},
+    items::{ItemsAs, Page, PageKeys, PageRange, PageReply, Position},
 };
-use stator_expression::{Condition, Projection, RangeCondition};
+use stator_expression::{Condition, Projection};
 use stator_item::json::write_value_json;
-use stator_item::{IndexNumber, KeyPart, TableId, Token, Value};
+use stator_item::{IndexNumber, KeyPosition, TableId, Value};
 
 /// Maximum total size of the items that one Query or Scan request evaluates.
 pub(super) const PAGE_BYTES_MAX: u64 = 1 << 20;
-
-/// The range of keys or partition key hashes (tokens) that a Query or Scan reads.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) enum ReadRange {
-    Hash {
-        hash: KeyPart,
-        range: Option<RangeCondition>,
-    },
-    Tokens(TokenRange),
-    /// A key condition on a global index, whose hash and sort keys may have several attributes.
-    Compound {
-        hash: Vec<KeyPart>,
-        equal: Vec<KeyPart>,
-        range: Option<RangeCondition>,
-    },
-}
 
 /// The settings shared by all page reads that one Query or Scan sends to partitions.
 #[derive(Clone, PartialEq, Debug)]
@@ -57,23 +41,23 @@ pub(super) struct Template {
     pub capacity: CapacityDetail,
 }
 
-/// A Query or Scan in progress. While [`next_token`](Paging::next_token) returns a partition key hash (token), send
-/// [`page`](Paging::page) to the partition that owns that hash and pass the reply to [`absorb`](Paging::absorb). Then
-/// call [`render`](Paging::render).
+/// A Query or Scan in progress. While [`next_position`](Paging::next_position) returns a position, send
+/// [`page`](Paging::page) to the partition that owns it and pass the reply to [`absorb`](Paging::absorb). Then call
+/// [`render`](Paging::render).
 #[derive(Clone, PartialEq, Debug)]
 pub struct Paging {
     template: Template,
-    read_range: ReadRange,
-    /// The partition key hash at which reading continues, or `None` if the request is complete.
-    next: Option<Token>,
+    read_range: PageRange,
+    /// The position at which reading continues, or `None` if the request is complete.
+    next: Option<KeyPosition>,
     /// The key position after which reading resumes in the next partition to read.
     after: Option<Position>,
     items_left: Option<u64>,
     bytes_left: u64,
     found: PageReply,
     partitions_read: usize,
-    /// The tokens that were read last, if they had no items.
-    empty: Option<TokenRange>,
+    /// The keys that were read last, if they had no items.
+    empty: Option<KeySpan>,
 }
 
 /// An error that prevents a Query or Scan from starting.
@@ -105,25 +89,19 @@ impl From<PagingError> for ApiError {
     }
 }
 
-impl ReadRange {
-    fn first(&self) -> Token {
-        match self {
-            ReadRange::Hash { hash, .. } => Token::of(hash),
-            ReadRange::Tokens(tokens) => tokens.first,
-            ReadRange::Compound { hash, .. } => Token::of_all(hash),
-        }
-    }
-}
-
 impl Paging {
     pub(super) fn new(
         template: Template,
-        read_range: ReadRange,
+        read_range: PageRange,
         after: Option<Position>,
         items_max: Option<u64>,
     ) -> Paging {
-        let token = |position: &Position| position_token(position, template.global.map(|(_, hash_parts)| hash_parts));
-        let next = Some(after.as_ref().map_or(read_range.first(), token));
+        let (index, backward) = (template.index, template.backward);
+        let next = match (&read_range, &after) {
+            (PageRange::Span(_), Some(after)) => Some(after.key_position(template.hash_parts())),
+            (PageRange::Span(span), None) => Some(span.first),
+            (range, after) => PageKeys { index, range, after: after.as_ref(), from: None, backward }.query_start(),
+        };
         Paging {
             template,
             read_range,
@@ -137,8 +115,8 @@ impl Paging {
         }
     }
 
-    /// Returns a partition key hash (token) owned by the partition to read next, or `None` if the request is complete.
-    pub fn next_token(&self) -> Option<Token> {
+    /// Returns a position of the partition to read next, or `None` if the request is complete.
+    pub fn next_position(&self) -> Option<KeyPosition> {
         self.next
     }
 
@@ -147,28 +125,21 @@ impl Paging {
         self.template.table_id(table)
     }
 
-    /// Builds the command that reads the next page from the partition that owns [`next_token`](Paging::next_token).
-    /// `partition` is that partition's range of key hashes.
-    pub fn page(&self, partition: TokenRange) -> Command {
-        let range = match &self.read_range {
-            ReadRange::Hash { hash, range } => PageRange::Hash { hash: hash.clone(), range: range.clone() },
-            ReadRange::Tokens(tokens) => {
-                let rest = self.rest(tokens);
-                PageRange::Tokens(rest.intersection(&partition).unwrap_or(rest))
-            }
-            ReadRange::Compound { hash, equal, range } => {
-                PageRange::Compound { hash: hash.clone(), equal: equal.clone(), range: range.clone() }
-            }
+    /// Builds the command that reads the next page from the partition that owns
+    /// [`next_position`](Paging::next_position). `partition` is that partition's span, which only a Scan needs.
+    pub fn page(&self, partition: KeySpan) -> Command {
+        let range = match self.remaining_span() {
+            Some(rest) => PageRange::Span(Box::new(rest.intersection(&partition).unwrap_or(rest))),
+            None => self.read_range.clone(),
         };
-        Command::Page(self.template.page(range, self.after.clone(), self.items_left, self.bytes_left))
+        let page = self.template.page(range, self.after.clone(), self.items_left, self.bytes_left);
+        Command::Page(Page { from: self.found.rest.clone(), ..page })
     }
 
-    /// Returns the range of partition key hashes that the request may still read.
-    pub fn remaining_tokens(&self) -> TokenRange {
-        match &self.read_range {
-            ReadRange::Tokens(tokens) => self.rest(tokens),
-            keyed => TokenRange { first: keyed.first(), last: keyed.first() },
-        }
+    /// Returns the span that a Scan may still read, or `None` for a Query.
+    pub fn remaining_span(&self) -> Option<KeySpan> {
+        let PageRange::Span(span) = &self.read_range else { return None };
+        Some(KeySpan { first: self.next.unwrap_or(span.first).max(span.first), last: span.last })
     }
 
     /// Returns the size in bytes of the items or index entries evaluated so far.
@@ -176,14 +147,9 @@ impl Paging {
         self.found.read_bytes
     }
 
-    /// Returns the part of the key hash range `tokens` that has not been read yet.
-    fn rest(&self, tokens: &TokenRange) -> TokenRange {
-        TokenRange { first: self.next.unwrap_or(tokens.first).max(tokens.first), last: tokens.last }
-    }
-
-    /// Adds a page to the results and advances the read position. `partition` is the key hash range of the partition
-    /// that returned the page.
-    pub fn absorb(&mut self, partition: TokenRange, reply: PageReply) {
+    /// Adds a page to the results and advances the read position. `partition` is the span that was passed to
+    /// [`page`](Paging::page).
+    pub fn absorb(&mut self, partition: KeySpan, reply: PageReply) {
         self.count_partition(partition, reply.scanned_count);
         let found = &mut self.found;
         found.items.extend(reply.items);
@@ -192,17 +158,16 @@ impl Paging {
         found.read_bytes += reply.read_bytes;
         let fetched_bytes: u64 = reply.fetched_bytes.iter().sum();
         found.fetched_bytes.extend(reply.fetched_bytes);
-        found.stopped = reply.stopped;
+        (found.stopped, found.rest) = (reply.stopped, reply.rest);
         self.items_left = self.items_left.map(|left| left.saturating_sub(reply.scanned_count));
         self.bytes_left = self.bytes_left.saturating_sub(reply.read_bytes + fetched_bytes);
         self.after = None;
         self.next = match &self.read_range {
             _ if self.found.stopped.is_some() => None,
-            ReadRange::Hash { .. } | ReadRange::Compound { .. } => None,
-            ReadRange::Tokens(tokens) if partition.last >= tokens.last => None,
             // Move on to the next partition. The item and byte limits are not reached yet, because otherwise the
             // partition would have ended the page early.
-            ReadRange::Tokens(_) => partition.last.0.checked_add(1).map(Token),
+            PageRange::Hash { .. } | PageRange::Compound { .. } => self.found.rest.as_deref().copied(),
+            PageRange::Span(span) => partition.last.next().filter(|next| *next <= span.last),
         };
     }
 
@@ -288,6 +253,11 @@ impl Template {
         self.global.map_or(table.id, |(index, _)| index)
     }
 
+    /// Returns the number of hash key attributes of the global index that is being read, if any.
+    pub(super) fn hash_parts(&self) -> Option<usize> {
+        self.global.map(|(_, count)| count)
+    }
+
     pub(super) fn reads_index(&self) -> bool {
         self.global.is_some() || self.index != IndexNumber::ITEMS
     }
@@ -301,7 +271,19 @@ impl Template {
     ) -> Page {
         let Template { index, backward, fetch_items, items_as, .. } = *self;
         let (filter, projection) = (self.filter.clone(), self.projection.clone());
-        Page { index, range, after, backward, items_max, bytes_max, filter, projection, fetch_items, items_as }
+        Page {
+            index,
+            range,
+            after,
+            from: None,
+            backward,
+            items_max,
+            bytes_max,
+            filter,
+            projection,
+            fetch_items,
+            items_as,
+        }
     }
 
     /// Adds the cost of one read that evaluated `read_bytes`, and fetched items of these sizes from the table.
@@ -348,13 +330,4 @@ pub(super) fn write_position(attributes: &[(&str, Value)], out: &mut Vec<u8>) {
 /// Returns whether the attribute is part of the table's primary key.
 pub(super) fn is_table_key(table: &TableDescription, name: &str) -> bool {
     std::iter::once(&table.key.hash).chain(&table.key.range).any(|attribute| attribute.name == name)
-}
-
-/// Returns the partition key hash of a pagination position. For a global index, `hash_parts` is the number of hash key
-/// attributes.
-pub(super) fn position_token(position: &Position, hash_parts: Option<usize>) -> Token {
-    match hash_parts.and_then(|count| position.index_key.get(..count)) {
-        Some(hash) => Token::of_all(hash),
-        None => position.key.token(),
-    }
 }

@@ -59,7 +59,7 @@ impl OneItem for PutItem {
         check_serving(table)?;
         let key = attributes::key_of_item(&self.item, table)?;
         let (item, options) = (item_encoding(&self.item).into(), self.write.options(table)?);
-        Ok(RoutedCommand { token: key.token(), command: Command::Put(Put { key, item, options }) })
+        Ok(RoutedCommand { position: key.position(), command: Command::Put(Put { key, item, options }) })
     }
 
     fn render(

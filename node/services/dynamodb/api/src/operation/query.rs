@@ -6,12 +6,13 @@ use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::page_members::{FilterSource, IndexView, PageMembers, ScanOrQuery};
-use super::paging::{Paging, PagingError, ReadRange};
+use super::paging::{Paging, PagingError};
 use super::start_key;
 use super::{ManyItems, ReadConsistency, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::{KeyAttribute, TableDescription};
+use stator_commands::items::PageRange;
 use stator_expression::{KeyCondition, RangeCondition, ResolvedCompound};
 use stator_item::{KeyPart, Value};
 use std::collections::BTreeSet;
@@ -174,14 +175,14 @@ impl KeySelection {
         Ok(KeySelection { hash, equal, range: resolved.range.clone() })
     }
 
-    fn read_range(self, view: &IndexView<'_>) -> Result<ReadRange, ApiError> {
+    fn read_range(self, view: &IndexView<'_>) -> Result<PageRange, ApiError> {
         let KeySelection { mut hash, equal, range } = self;
         if view.global.is_some() {
-            return Ok(ReadRange::Compound { hash, equal, range });
+            return Ok(PageRange::Compound { hash, equal, range });
         }
         debug_assert!(equal.is_empty(), "only a global index can have a multi-attribute sort key");
         let hash = hash.pop().ok_or_else(ApiError::internal)?;
-        Ok(ReadRange::Hash { hash, range })
+        Ok(PageRange::Hash { hash, range })
     }
 }
 

@@ -5,12 +5,13 @@ use super::expressions::{ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::page_members::{PageMembers, ScanOrQuery};
-use super::paging::{Paging, PagingError, ReadRange, position_token};
+use super::paging::{Paging, PagingError};
 use super::start_key;
 use super::{ManyItems, ReadConsistency, TableAction, check_serving};
 use crate::error_table::ApiError;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
-use stator_catalog::{TableDescription, TokenRange};
+use stator_catalog::{KeySpan, TableDescription};
+use stator_commands::items::PageRange;
 
 /// The zero-based segment that one worker of a parallel scan reads.
 pub const SEGMENT: Member = Member::optional("Segment", &Shape::Integer { min: Some(0), max: Some(999_999) });
@@ -98,10 +99,10 @@ impl Scan {
     fn begin(&self, table: &TableDescription) -> Result<Paging, PagingError> {
         check_serving(table)?;
         let view = self.page.view(table, ScanOrQuery::Scan)?;
-        let tokens = self.segment.map_or(TokenRange::ALL, |segment| TokenRange::slice(segment.number, segment.count));
+        let span = self.segment.map_or(KeySpan::ALL, |segment| KeySpan::slice(segment.number, segment.count));
         let after = self.page.start_key.as_ref().map(|key| start_key::of_scan(key, table, &view)).transpose()?;
         if let (Some(segment), Some(position)) = (self.segment, &after)
-            && !tokens.contains(position_token(position, view.global.map(|index| index.hash.len())))
+            && !span.contains(position.key_position(view.global.map(|index| index.hash.len())))
         {
             return Err(PagingError::StartKey(format!(
                 "The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with \
@@ -109,7 +110,7 @@ impl Scan {
                 segment.count, segment.number
             )));
         }
-        Ok(self.page.paging(table, &view, ReadRange::Tokens(tokens), after, false)?)
+        Ok(self.page.paging(table, &view, PageRange::Span(Box::new(span)), after, false)?)
     }
 }
 

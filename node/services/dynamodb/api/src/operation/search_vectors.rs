@@ -14,7 +14,7 @@ use crate::error_table::ApiError;
 use bytes::Bytes;
 use stator_aws::reader::{self, Member, Members, Shape, Structure};
 use stator_aws::render::{self, List, Object};
-use stator_catalog::{DistanceFunction, GlobalIndex, TableDescription, TokenRange, VectorSchema};
+use stator_catalog::{DistanceFunction, GlobalIndex, KeySpan, TableDescription, VectorSchema};
 use stator_commands::{
     Command, Reply,
     vectors::{NearestNeighbours, SEARCH_BYTES_MAX, Search, SearchRange},
@@ -132,7 +132,7 @@ impl SearchVectors {
             None => (None, None),
         };
         let template = Search {
-            range: SearchRange::Tokens(TokenRange::ALL),
+            range: SearchRange::Span(KeySpan::ALL),
             after: None,
             vector: self.vector.clone(),
             nearest_max: self.nearest_max,
@@ -204,10 +204,10 @@ impl VectorSearch {
     }
 
     /// Builds the search command for the partition with the key hash range `partition`, resuming after the row `after`.
-    pub fn page(&self, partition: TokenRange, after: Option<Bytes>) -> Command {
+    pub fn page(&self, partition: KeySpan, after: Option<Bytes>) -> Command {
         let range = match &self.hash {
             Some(hash) => SearchRange::Hash(hash.clone()),
-            None => SearchRange::Tokens(partition),
+            None => SearchRange::Span(partition),
         };
         let distance_max = self.nearest.distance_max();
         Command::Search(Box::new(Search { range, after, distance_max, ..self.template.clone() }))

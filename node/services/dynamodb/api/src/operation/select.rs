@@ -2,13 +2,13 @@
 
 use super::key_reads::KeyReads;
 use super::page_members::{IndexView, ScanOrQuery, check_global_consistency, unprojected_error};
-use super::paging::{Paging, PagingError, ReadRange, Template};
+use super::paging::{Paging, PagingError, Template};
 use super::{ReadConsistency, TableReference, check_serving, start_key};
 use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
 use bytes::Bytes;
-use stator_catalog::{KeyAttribute, TableDescription, TokenRange};
-use stator_commands::items::ItemsAs;
+use stator_catalog::{KeyAttribute, KeySpan, TableDescription};
+use stator_commands::items::{ItemsAs, PageRange};
 use stator_expression::{Condition, ConditionStep, Path, Projection, Test};
 use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_item::{IndexNumber, Item};
@@ -136,7 +136,7 @@ fn scan(
 ) -> Result<Paging, ApiError> {
     let after = options.resumed.as_ref().map(|(_, key)| start_key::of_scan(key, table, view));
     let after = after.transpose().map_err(token_error)?;
-    Ok(Paging::new(template, ReadRange::Tokens(TokenRange::ALL), after, options.items_max))
+    Ok(Paging::new(template, PageRange::Span(Box::new(KeySpan::ALL)), after, options.items_max))
 }
 
 /// Replaces each predicate on an attribute that the index does not project by its value for a missing attribute.

@@ -125,13 +125,13 @@ impl BoundStatement {
                 Command::Delete(items::Delete { key, options: self.options(condition, delete.returning) })
             }
         };
-        let token = match &command {
+        let position = match &command {
             Command::Put(Put { key, .. })
             | Command::Update(UpdateItem { key, .. })
-            | Command::Delete(items::Delete { key, .. }) => key.token(),
+            | Command::Delete(items::Delete { key, .. }) => key.position(),
             _ => return Err(ApiError::internal()),
         };
-        Ok(Some(RoutedCommand { token, command }))
+        Ok(Some(RoutedCommand { position, command }))
     }
 
     /// Returns the statement as a transactional write or condition check, or `None` if it is a SELECT.
@@ -155,7 +155,7 @@ impl BoundStatement {
                 None => return Ok(None),
             }
         };
-        let location = ItemLocation { table: table.id, token: write.key().token() };
+        let location = ItemLocation { table: table.id, position: write.key().position() };
         Ok(Some(LocatedWrite { location, write }))
     }
 
@@ -164,7 +164,7 @@ impl BoundStatement {
     pub(super) fn transaction_get(&self, table: &TableDescription) -> Result<(LocatedGet, ItemSelect), ApiError> {
         let Statement::Select(select) = &self.statement else { return Err(ApiError::internal()) };
         let (key, rest) = self.key_of_select(select, table)?;
-        let location = ItemLocation { table: table.id, token: key.token() };
+        let location = ItemLocation { table: table.id, position: key.position() };
         Ok((LocatedGet { location, get: Get { key, projection: None } }, ItemSelect::new(select, rest, table)?))
     }
 

@@ -103,7 +103,7 @@ impl TransactGetItems {
             check_serving(table)?;
             attributes::refuse_paths_into_keys(get.projection.iter().flat_map(Projection::paths), table)?;
             gets.push(table, attributes::parse_typed_key(&get.key, &table.key), |key| {
-                let location = ItemLocation { table: table.id, token: key.token() };
+                let location = ItemLocation { table: table.id, position: key.position() };
                 let projection = get.projection.as_ref().filter(|_| !self.returns_whole_items).cloned();
                 Ok(LocatedGet { location, get: Get { key, projection } })
             })?;

@@ -376,15 +376,14 @@ impl ItemWrite {
         }
     }
 
-    /// Builds the write together with the values that select its partition: the table id and the partition key hash
-    /// (token).
+    /// Builds the write together with the values that select its partition: the table id and the position.
     fn routed_write(
         &self,
         key: Key,
         table: &TableDescription,
         collection_size: bool,
     ) -> Result<LocatedWrite, ApiError> {
-        let location = ItemLocation { table: table.id, token: key.token() };
+        let location = ItemLocation { table: table.id, position: key.position() };
         Ok(LocatedWrite { location, write: self.write(key, table, collection_size)? })
     }
 

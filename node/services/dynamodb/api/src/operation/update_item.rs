@@ -81,7 +81,7 @@ impl OneItem for UpdateItem {
         let key = attributes::parse_key(&self.key, &table.key)?;
         self.update.as_ref().map_or(Ok(()), |update| refuse_key_changes(update, table))?;
         let command = UpdateCommand { key, update: self.update.clone(), options: self.write.options(table)? };
-        Ok(RoutedCommand { token: command.key.token(), command: Command::Update(command) })
+        Ok(RoutedCommand { position: command.key.position(), command: Command::Update(command) })
     }
 
     fn render(

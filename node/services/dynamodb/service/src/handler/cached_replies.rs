@@ -23,8 +23,8 @@ impl OperationHandler<'_> {
         key: ReplyKey<'_>,
         encode: impl Fn(Reply) -> Option<Vec<u8>>,
     ) -> Result<Option<Bytes>, ApiError> {
-        let RoutedCommand { token, command } = input.command(table)?;
-        let (read, consistency) = ((table.id, token, &command), consistency(input.consistency()));
+        let RoutedCommand { position, command } = input.command(table)?;
+        let (read, consistency) = ((table.id, position, &command), consistency(input.consistency()));
         let Some(reply) = self.partition_client.cached_reply(read, consistency, key, &encode) else { return Ok(None) };
         audit::command(self, table.id, &command);
         self.call.reply_memory.reserve(reply.len(), ITEM_BYTES_MAX)?;
@@ -42,16 +42,17 @@ impl OperationHandler<'_> {
     ) -> Result<Option<Bytes>, ApiError> {
         let paging = input.paging(table)?;
         let table_id = paging.table_id(table);
-        let Some(token) = paging.next_token() else { return Ok(None) };
-        let Some(partition) = self.partition_client.partition_of(table_id, token) else { return Ok(None) };
+        let Some(position) = paging.next_position() else { return Ok(None) };
+        let Some(partition) = self.partition_client.partition_of(table_id, position) else { return Ok(None) };
         let encode = |reply| {
             let Reply::Page(page) = reply else { return None };
             let mut paging = paging.clone();
-            paging.absorb(partition.tokens, page);
-            // A Scan that continues in the next partition also depends on pages that are invalidated separately.
-            if paging.next_token().is_some() { None } else { encode(&paging) }
+            paging.absorb(partition.span, page);
+            // A request that continues in the next partition also depends on pages that are invalidated separately.
+            if paging.next_position().is_some() { None } else { encode(&paging) }
         };
-        let (read, consistency) = ((table_id, token, &paging.page(partition.tokens)), consistency(input.consistency()));
+        let (read, consistency) =
+            ((table_id, position, &paging.page(partition.span)), consistency(input.consistency()));
         let Some(reply) = self.partition_client.cached_reply(read, consistency, key, &encode) else { return Ok(None) };
         self.call.reply_memory.reserve(reply.len(), PAGE_BYTES_MAX)?;
         Ok(Some(reply))

@@ -1,8 +1,9 @@
 //! Executes requests that need several partition commands: batches, pages of a Query, Scan or SELECT, vector searches
 //! and item counts.
 //!
-//! A command about one key is routed by its token, and follows splits and merges by itself. A command about a range of
-//! tokens is addressed to a partition's id. If that partition has retired, the range is divided among its successors.
+//! A command about one key is routed by its position, and follows splits and merges by itself. So does a Query, whose
+//! partition says where it continues. A command about a span is addressed to a partition's id. If that partition has
+//! retired, the span is divided among its successors.
 
 use bytes::Bytes;
 use futures::{
@@ -10,7 +11,7 @@ use futures::{
     future::join_all,
     stream::{self, FuturesUnordered},
 };
-use stator_catalog::{PartitionDescription, TableDescription, TokenRange};
+use stator_catalog::{KeySpan, PartitionDescription, TableDescription};
 use stator_cluster::{Consistency, Deadline, PartitionClient, SubmitOptions};
 use stator_commands::{
     Ask, Command, Refusal, Reply,
@@ -22,7 +23,7 @@ use stator_dynamodb_api::{
     operation::{BatchCommand, KeyReads, Paging, ReadConsistency, RoutedCommand, SCAN_PARTITIONS_MAX, VectorSearch},
 };
 use stator_gateway::{PAGE_BYTES_MAX, ReplyMemory};
-use stator_item::{NodeId, TableId, Token, size::ITEM_BYTES_MAX};
+use stator_item::{KeyPosition, NodeId, TableId, Token, size::ITEM_BYTES_MAX};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -63,13 +64,13 @@ pub(crate) async fn batch(
         return vec![Err(refusal)];
     }
     let mut running = stream::iter(commands)
-        .map(|BatchCommand { table, token, consistency: read, command }| async move {
+        .map(|BatchCommand { table, position, consistency: read, command }| async move {
             if memory.is_exhausted() {
                 return Err(Refusal::Overloaded);
             }
             // Reserve reply memory as soon as each item arrives, and not in the loop below, which sees an item only
             // after all earlier items have arrived.
-            let outcome = client.submit(table, token, command, consistency(read), deadline).await;
+            let outcome = client.submit(table, position, command, consistency(read), deadline).await;
             if is_repeatable { memory.admit_to_batch(table, outcome, bytes_max) } else { outcome }
         })
         .buffered(BATCH_CONCURRENT_MAX);
@@ -99,21 +100,23 @@ pub(crate) async fn pages(
     deadline: Deadline,
 ) -> Result<(), ApiError> {
     let table_id = paging.table_id(table);
-    let range = paging.remaining_tokens();
-    let starts = partitions(client, table_id, range).map(|partition| partition.tokens.first.max(range.first));
+    // A Query seldom reaches a second partition, so the nodes of those admit it only when it does.
+    let scanned = paging.remaining_span().into_iter().flat_map(|span| partitions(client, table_id, span).skip(1));
+    let starts = paging.next_position().into_iter().chain(scanned.map(|partition| partition.span.first));
     let starts = starts.take(SCAN_PARTITIONS_MAX);
     let mut admitted_by = admit_pages(client, table_id, starts, consistency(read), deadline).await?;
-    while let Some(token) = paging.next_token() {
+    while let Some(position) = paging.next_position() {
         // The partition is unknown if this node has not yet learned about the table, or if the table was deleted.
-        let partition = client.partition_of(table_id, token).ok_or_else(ApiError::unavailable)?;
-        let mut page = paging.page(partition.tokens);
-        if is_admitted(client, (table_id, token), &mut admitted_by) {
+        let partition = client.partition_of(table_id, position).ok_or_else(ApiError::unavailable)?;
+        let mut page = paging.page(partition.span);
+        if is_admitted(client, (table_id, position), &mut admitted_by) {
             page = page.into_admitted_page(paging.read_bytes());
         }
-        match read_range(client, &partition, paging.remaining_tokens(), page, consistency(read), deadline).await {
+        let follow = paging.remaining_span().is_none().then_some(position);
+        match read_range(client, &partition, follow, page, consistency(read), deadline).await {
             Err(Refusal::Retired { .. }) if is_replaced(client, &partition) => {}
             outcome => {
-                paging.absorb(partition.tokens, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
+                paging.absorb(partition.span, Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
                 paging.limit_partitions(table);
             }
         }
@@ -121,25 +124,25 @@ pub(crate) async fn pages(
     Ok(())
 }
 
-/// Sends a command that reads the tokens in `range` that `partition` owns. Fails with `Retired` if the partition has
-/// retired, unless the range is a single token, which no split can divide.
+/// Sends a command that reads a part of `partition`. If that has retired, the command goes to the owner of `follow`, or
+/// else fails with `Retired`.
 async fn read_range(
     client: &dyn PartitionClient,
     partition: &PartitionDescription,
-    range: TokenRange,
+    follow: Option<KeyPosition>,
     command: Command,
     consistency: Consistency,
     deadline: Deadline,
 ) -> Result<Reply, Refusal> {
-    if range.first == range.last {
-        return client.submit(partition.table, range.first, command, consistency, deadline).await;
+    if let Some(position) = follow {
+        return client.submit(partition.table, position, command, consistency, deadline).await;
     }
     client.submit_to(partition.id, command, SubmitOptions { consistency, ..SubmitOptions::strong(deadline) }).await
 }
 
 /// Returns whether this node no longer routes commands to `partition`.
 fn is_replaced(client: &dyn PartitionClient, partition: &PartitionDescription) -> bool {
-    client.partition_of(partition.table, partition.tokens.first).is_none_or(|now| now.id != partition.id)
+    client.partition_of(partition.table, partition.span.first).is_none_or(|now| now.id != partition.id)
 }
 
 /// Reads the keys and key ranges of a SELECT until its page is complete.
@@ -152,7 +155,7 @@ pub(crate) async fn key_reads(
 ) -> Result<(), ApiError> {
     let (table_id, mut admitted_by) = (reads.table_id(), None);
     if reads.remaining_count() > 1 {
-        admitted_by = admit_pages(client, table_id, reads.remaining_tokens(), consistency(read), deadline).await?;
+        admitted_by = admit_pages(client, table_id, reads.remaining_positions(), consistency(read), deadline).await?;
     }
     while !reads.is_complete() {
         // A `Get` is always throttled on its own. So a request that is admitted as a whole reads its keys as pages.
@@ -161,44 +164,46 @@ pub(crate) async fn key_reads(
             reads.absorb_gets(batch(client, gets, memory, deadline).await)?;
             continue;
         }
-        let RoutedCommand { token, mut command } = reads.page()?;
-        if is_admitted(client, (table_id, token), &mut admitted_by) {
-            command = command.into_admitted_page(0);
+        let RoutedCommand { position, mut command } = reads.page()?;
+        if is_admitted(client, (table_id, position), &mut admitted_by) {
+            command = command.into_admitted_page(reads.range_bytes());
         }
-        let outcome = client.submit(table_id, token, command, consistency(read), deadline).await;
+        let outcome = client.submit(table_id, position, command, consistency(read), deadline).await;
         reads.absorb_page(Page::parse_outcome(memory.admit(outcome, PAGE_BYTES_MAX))?);
     }
     Ok(())
 }
 
-/// Returns whether the node that serves `token` has already admitted the request. Otherwise that node decides when it
-/// gets the next command, and is added to `admitted_by`, because each node decides only once per request.
+/// Returns whether the node that serves `position` has already admitted the request. Otherwise that node decides when
+/// it gets the next command, and is added to `admitted_by`, because each node decides only once per request.
 fn is_admitted(
     client: &dyn PartitionClient,
-    (table_id, token): (TableId, Token),
+    (table_id, position): (TableId, KeyPosition),
     admitted_by: &mut Option<BTreeSet<NodeId>>,
 ) -> bool {
-    admitted_by.as_mut().is_some_and(|nodes| client.admitting_node(table_id, token).is_some_and(|it| !nodes.insert(it)))
+    admitted_by
+        .as_mut()
+        .is_some_and(|nodes| client.admitting_node(table_id, position).is_some_and(|it| !nodes.insert(it)))
 }
 
-/// Checks throughput capacity in advance on each node that serves one of the partition key hashes (`tokens`) that a
-/// request may read. The node of the first hash is skipped, because it checks when it gets the first command. Returns
+/// Checks throughput capacity in advance on each node that serves one of the `positions` that a
+/// request may read. The node of the first is skipped, because it checks when it gets the first command. Returns
 /// the checked nodes, or `None` if each command needs its own capacity check.
 ///
 /// Fails only if a node throttles the request. Other errors are ignored, because the page may end before that node.
 async fn admit_pages(
     client: &dyn PartitionClient,
     table_id: TableId,
-    mut tokens: impl Iterator<Item = Token>,
+    mut positions: impl Iterator<Item = KeyPosition>,
     read: Consistency,
     deadline: Deadline,
 ) -> Result<Option<BTreeSet<NodeId>>, Refusal> {
-    let first = tokens.next().and_then(|token| client.admitting_node(table_id, token));
+    let first = positions.next().and_then(|position| client.admitting_node(table_id, position));
     let Some(first) = first.filter(|_| !client.caches_pages(table_id, read)) else { return Ok(None) };
     let (mut nodes, mut checks) = (BTreeSet::new(), Vec::new());
-    for token in tokens {
-        if client.admitting_node(table_id, token).is_some_and(|node| node != first && nodes.insert(node)) {
-            checks.push(client.submit(table_id, token, CheckCapacity.into(), Consistency::Eventual, deadline));
+    for position in positions {
+        if client.admitting_node(table_id, position).is_some_and(|node| node != first && nodes.insert(node)) {
+            checks.push(client.submit(table_id, position, CheckCapacity.into(), Consistency::Eventual, deadline));
         }
     }
     for outcome in join_all(checks).await {
@@ -218,18 +223,19 @@ pub(crate) async fn search(
 ) -> Result<(), ApiError> {
     let index_id = vector_search.index_id();
     // Divides a range among its partitions. The search resumes after the row key `after` in all of them, because row
-    // keys are ordered by token.
-    let divide = |range: TokenRange, after: Option<Bytes>| {
+    // keys are ordered by position.
+    let divide = |range: KeySpan, after: Option<Bytes>| {
         // A piece starts after the previous one, which overlaps it if they have merged in between.
         let mut first = range.first;
         let pieces = partitions(client, index_id, range).filter_map(|partition| {
-            let piece = TokenRange { first, ..range }.intersection(&partition.tokens)?;
-            first = Token(piece.last.0.saturating_add(1));
+            let piece = KeySpan { first, ..range }.intersection(&partition.span)?;
+            first = piece.last.next().unwrap_or(piece.last);
             Some((piece, partition, after.clone()))
         });
         Some(pieces.collect::<Vec<_>>()).filter(|pieces| !pieces.is_empty()).ok_or_else(ApiError::unavailable)
     };
-    let range = vector_search.token().map_or(TokenRange::ALL, |token| TokenRange { first: token, last: token });
+    let token = vector_search.token();
+    let range = token.map_or(KeySpan::ALL, |token| KeySpan::of_tokens(token, token));
     let mut waiting = divide(range, None)?;
     let mut running = FuturesUnordered::new();
     loop {
@@ -238,7 +244,9 @@ pub(crate) async fn search(
         {
             let page = vector_search.page(range, after.clone());
             running.push(async move {
-                let outcome = read_range(client, &partition, range, page, Consistency::Eventual, deadline).await;
+                let outcome =
+                    read_range(client, &partition, token.map(Token::start), page, Consistency::Eventual, deadline)
+                        .await;
                 (range, partition, after, memory.admit(outcome, PAGE_BYTES_MAX))
             });
         }
@@ -280,7 +288,7 @@ pub async fn counts_of(client: &dyn PartitionClient, table_id: TableId, deadline
     // Start again if a partition has retired, because the successor of a merge also has the items of its other source.
     for _ in 0..COUNT_ROUNDS_MAX {
         sums.clear();
-        let counts: Vec<_> = partitions(client, table_id, TokenRange::ALL).map(count).collect();
+        let counts: Vec<_> = partitions(client, table_id, KeySpan::ALL).map(count).collect();
         let (mut running, mut is_complete) = (stream::iter(counts).buffer_unordered(COUNT_CONCURRENT_MAX), true);
         while let Some(outcome) = running.next().await {
             is_complete &= !matches!(outcome, Err(Refusal::Retired { .. }));
@@ -297,16 +305,16 @@ pub async fn counts_of(client: &dyn PartitionClient, table_id: TableId, deadline
     sums.into_values().collect()
 }
 
-/// Returns the partitions of a table or global index that own the tokens in `range`, in token order.
+/// Returns the partitions of a table or global index that own a part of `range`, in key order.
 pub(crate) fn partitions(
     client: &dyn PartitionClient,
     table_id: TableId,
-    range: TokenRange,
+    range: KeySpan,
 ) -> impl Iterator<Item = Arc<PartitionDescription>> {
     let mut next = Some(range.first);
     std::iter::from_fn(move || {
         let partition = client.partition_of(table_id, next?)?;
-        next = (partition.tokens.last < range.last).then(|| Token(partition.tokens.last.0 + 1));
+        next = partition.span.last.next().filter(|next| *next <= range.last);
         Some(partition)
     })
 }

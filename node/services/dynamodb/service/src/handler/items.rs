@@ -91,8 +91,9 @@ impl OperationHandler<'_> {
         }
         routed.command.set_writer(self.writer);
         audit::command(self, table.id, &routed.command);
-        let outcome = self.partition_client.submit(table.id, routed.token, routed.command, read, self.deadline).await;
-        self.route_hint = route_hints::for_token(self, table, routed.token, input.consistency());
+        let outcome =
+            self.partition_client.submit(table.id, routed.position, routed.command, read, self.deadline).await;
+        self.route_hint = route_hints::for_position(self, table, routed.position, input.consistency());
         Ok(self.call.reply_memory.admit(outcome, ITEM_BYTES_MAX))
     }
 

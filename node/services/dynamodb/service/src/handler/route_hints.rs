@@ -7,33 +7,34 @@ use stator_aws::route_hint::{ROUTE_HEADER, RouteHint};
 use stator_catalog::TableDescription;
 use stator_dynamodb_api::operation::{Paging, ReadConsistency};
 use stator_gateway::ReplyBody;
-use stator_item::Token;
+use stator_item::KeyPosition;
 
 const HEADER: HeaderName = HeaderName::from_static(ROUTE_HEADER);
 
-/// Returns the hint for a request to the partition that owns `token`. Returns `None` unless the client has opted in and
-/// this node forwards such requests. The request must already be authorized for the table.
-pub(super) fn for_token(
+/// Returns the hint for a request to the partition that owns `position`. Returns `None` unless the client has opted in
+/// and this node forwards such requests. The request must already be authorized for the table.
+pub(super) fn for_position(
     handler: &OperationHandler<'_>,
     table: &TableDescription,
-    token: Token,
+    position: KeyPosition,
     read: ReadConsistency,
 ) -> Option<HeaderValue> {
     if !handler.call.head.headers.contains_key(HEADER) {
         return None;
     }
     let tables = &handler.gateway.tables;
-    let (route, catalog) = (tables.direct_route(table.id, token, consistency(read))?, tables.catalog());
+    let (route, catalog) = (tables.direct_route(table.id, position, consistency(read))?, tables.catalog());
     let addresses = route.nodes.iter().map(|node| Some(catalog.node(*node)?.info.client_address.clone()));
-    let hint = RouteHint {
-        tokens: route.tokens.first..=route.tokens.last,
-        key: table.key.hash.name.clone(),
-        nodes: addresses.collect::<Option<_>>()?,
+    let (token, key) = (position.token(), table.key.hash.name.clone());
+    // Clients route by token. A hint without nodes makes them spread the requests of a token that is split.
+    let hint = match route.span.whole_tokens().filter(|tokens| tokens.contains(&token)) {
+        Some(tokens) => RouteHint { tokens, key, nodes: addresses.collect::<Option<_>>()? },
+        None => RouteHint { tokens: token..=token, key, nodes: Vec::new() },
     };
     HeaderValue::try_from(hint.to_string()).ok()
 }
 
-/// Like [`for_token`], for a Query. Returns `None` for a global index, which has its own key and partitions.
+/// Like [`for_position`], for a Query. Returns `None` for a global index, which has its own key and partitions.
 pub(super) fn for_query(
     handler: &OperationHandler<'_>,
     table: &TableDescription,
@@ -43,8 +44,7 @@ pub(super) fn for_query(
     if !handler.call.head.headers.contains_key(HEADER) || paging.table_id(table) != table.id {
         return None;
     }
-    let tokens = paging.remaining_tokens();
-    for_token(handler, table, (tokens.first == tokens.last).then_some(tokens.first)?, read)
+    for_position(handler, table, paging.next_position().filter(|_| paging.remaining_span().is_none())?, read)
 }
 
 /// Adds the hint to a response, if there is one.

@@ -50,14 +50,16 @@ async fn execute(
     match input.execution(table)? {
         Execution::Write(routed) => {
             handler.call.classify(true);
-            let (token, mut command) = (routed.token, routed.command);
+            let (position, mut command) = (routed.position, routed.command);
             if write_returns_item(&command) {
                 wait_before_write(handler).await?;
             }
             command.set_writer(handler.writer);
             audit::command(handler, table.id, &command);
-            let outcome =
-                handler.partition_client.submit(table.id, token, command, Consistency::Strong, handler.deadline).await;
+            let outcome = handler
+                .partition_client
+                .submit(table.id, position, command, Consistency::Strong, handler.deadline)
+                .await;
             input.render_written(table, outcome, &mut handler.out)
         }
         Execution::Read(mut pages) => {

@@ -18,7 +18,7 @@ use stator_commands::{
         },
     },
 };
-use stator_item::{Key, PartitionId, RegionId, TableId, Token};
+use stator_item::{Key, KeyPosition, PartitionId, RegionId, TableId};
 use std::{sync::Arc, time::Duration};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -113,8 +113,8 @@ struct TablePartitions<'a> {
 }
 
 impl TablePartitions<'_> {
-    async fn ask<A: Ask>(&self, token: Token, command: A) -> Result<A::Answer, Refusal> {
-        self.node.partition_client().ask((self.table, token), command, Consistency::Strong, self.deadline).await
+    async fn ask<A: Ask>(&self, position: KeyPosition, command: A) -> Result<A::Answer, Refusal> {
+        self.node.partition_client().ask((self.table, position), command, Consistency::Strong, self.deadline).await
     }
 
     async fn ask_partition<A: Ask>(&self, partition: PartitionId, command: A) -> Result<A::Answer, Refusal> {
@@ -141,11 +141,11 @@ impl TablePartitions<'_> {
     }
 
     /// Splits a list into runs of consecutive entries that belong to the same partition. A list that is sorted by
-    /// partition key hash has few runs. If a partition retires meanwhile, the request fails and the pass repeats it.
+    /// position has few runs. If a partition retires meanwhile, the request fails and the pass repeats it.
     fn runs<T: Clone>(&self, all: &[T], key: impl Fn(&T) -> &Key) -> Result<Vec<(PartitionId, Vec<T>)>, Refusal> {
         let (client, mut runs) = (self.node.partition_client(), Vec::<(PartitionId, Vec<T>)>::new());
         for one in all {
-            let partition = client.partition_of(self.table, key(one).token()).ok_or(Refusal::NoSuchTable)?.id;
+            let partition = client.partition_of(self.table, key(one).position()).ok_or(Refusal::NoSuchTable)?.id;
             match runs.last_mut() {
                 Some((last, run)) if *last == partition => run.push(one.clone()),
                 _ => runs.push((partition, vec![one.clone()])),
@@ -163,7 +163,7 @@ impl TablePartitions<'_> {
         let partitions = if read.detail == Detail::SumsAndTombstones { 1 } else { PARTITIONS_MAX };
         let mut digest = Digest::default();
         for _ in 0..partitions {
-            let part = *self.ask(read.range.first_token(), read.clone()).await?;
+            let part = *self.ask(read.range.first_position(), read.clone()).await?;
             read.bytes_max = read.bytes_max.saturating_sub(part.bytes_read);
             digest.append(part);
             match &digest.end {

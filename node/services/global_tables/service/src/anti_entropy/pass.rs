@@ -144,7 +144,7 @@ async fn drop_tombstones(
         }
         let tombstones = page.own.tombstones_except(replicas.table, &page.suspects);
         for tombstones in tombstones.chunks(KEYS_MAX) {
-            let (target, deadline) = ((replicas.table, page.range.first_token()), node.deadline(WRITE_TIMEOUT));
+            let (target, deadline) = ((replicas.table, page.range.first_position()), node.deadline(WRITE_TIMEOUT));
             let command =
                 DropVerifiedTombstones { tombstones: tombstones.to_vec(), replicas_version: replicas.version };
             let count = node.partition_client().ask(target, command, Consistency::Strong, deadline).await;

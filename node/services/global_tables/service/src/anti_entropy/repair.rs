@@ -172,7 +172,7 @@ pub async fn resolve(
     resolution: Resolution,
 ) -> Result<Vec<u64>, PassError> {
     let replicas = Replicas::of(node, table)?;
-    listed.sort_by_key(|item| item.key.token());
+    listed.sort_by_key(|item| item.key.position());
     let keys: Vec<Key> = listed.iter().map(|item| item.key.clone()).collect();
     let (mut current, mut changed) = (Vec::new(), Vec::new());
     for (item, stored) in listed.into_iter().zip(replicas.versions_everywhere(&keys).await?) {

@@ -39,6 +39,6 @@ pub(super) async fn without_outdated(
 async fn is_current(node: &Node, table: TableId, item: &ItemVersion) -> Result<bool, Refusal> {
     let (client, deadline) = (node.partition_client(), node.deadline(READ_TIMEOUT));
     let read = ReadVersions { keys: vec![item.key.clone()], item_bytes_max: 0 };
-    let versions = client.ask((table, item.key.token()), read, Consistency::Strong, deadline).await?;
+    let versions = client.ask((table, item.key.position()), read, Consistency::Strong, deadline).await?;
     Ok(versions.iter().flatten().any(|stored| stored.version == item.version))
 }

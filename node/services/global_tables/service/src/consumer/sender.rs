@@ -271,8 +271,8 @@ impl Sender<'_> {
         else {
             return Ok(());
         };
-        let tokens = self.leader.replica.tokens();
-        self.call(&Message::Watermark { group: self.group, tokens, up_to_ms }, TIMEOUT_MIN).await?;
+        let span = self.leader.replica.span();
+        self.call(&Message::Watermark { group: self.group, span, up_to_ms }, TIMEOUT_MIN).await?;
         self.announced = (known, now);
         Ok(())
     }

@@ -151,7 +151,7 @@ impl<'a> DiscardReporter<'a> {
     async fn put(&self, table: &TableDescription, item: &Item, discard: &Discard) -> Result<(), ReportError> {
         let Some(Value::String(hash)) = item.get(&table.key.hash.name) else { return Err(ReportError::NoTable) };
         let key = Key { hash: KeyPart::String(hash.clone()), range: None };
-        let target = (table.id, key.token());
+        let target = (table.id, key.position());
         let item = row::item_encoding(item).into();
         let by = ChangedBy::from_hops(discard.hops().saturating_add(1));
         let put = Put { key, item, options: WriteOptions { by, ..WriteOptions::default() } };

@@ -20,7 +20,7 @@ async fn create_table(cluster: &Cluster) -> String {
 
 async fn item(cluster: &Cluster, id: &str) -> Option<Item> {
     let (functions, key) = (cluster.functions(), Key { hash: KeyPart::String(id.to_owned()), range: None });
-    let route = (functions.tables.catalog().table("records").unwrap().id, key.token());
+    let route = (functions.tables.catalog().table("records").unwrap().id, key.position());
     let found =
         functions.partition_client.ask(route, Get { key, projection: None }, Consistency::Strong, cluster.deadline());
     found.await.unwrap().item.map(|item| decode_item(&item).unwrap())

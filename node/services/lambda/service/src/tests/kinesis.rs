@@ -188,7 +188,7 @@ fn mapping_goes_on_from_its_positions_when_the_partition_of_its_shards_splits() 
         stream.map(ID, KinesisStart::TrimHorizon, MappingSettings { batch_size: 2, ..defaults() }).await;
         cluster.wait_for_runs(8).await;
         let table = node.catalog().system_table(SystemTable::MESSAGES).unwrap().id;
-        let cut = stream.get().entity(&stream.get().shards[1]).token;
+        let cut = stream.get().entity(&stream.get().shards[1]).token.start();
         let old = node.catalog().routing().partition(table, cut).unwrap().clone();
         cluster.change(Change::Resize(ResizeChange::PlanSplit { partition: old.id, epoch: old.epoch, cut })).await;
         wait_until("the split", async || node.catalog().routing().partition(table, cut).unwrap().id != old.id).await;

@@ -175,7 +175,7 @@ fn system_table_cannot_be_found_or_deleted_by_name() {
     let table = catalog.system_table(SystemTable::FunctionCode).expect("the system table exists").clone();
     assert_eq!(catalog.table(SystemTable::FunctionCode.name()), None);
     assert_eq!(catalog.table_names(None).count(), 0);
-    assert!(catalog.routing().partition(table.id, Token(0)).is_some());
+    assert!(catalog.routing().partition(table.id, Token(0).start()).is_some());
     let name = table.name.clone();
     assert!(matches!(refused(&mut catalog, Change::DeleteTable { name }), CatalogRefusal::NoSuchTable(_)));
     done(&mut catalog, create_with("f", code(1, 10), true));

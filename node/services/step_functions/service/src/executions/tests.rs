@@ -334,7 +334,7 @@ impl Cluster {
     fn partition(&self, machine: &Machine, name: &str) -> Arc<PartitionDescription> {
         let catalog = self.any().messages.tables.catalog();
         let table = catalog.system_table(SystemTable::MESSAGES).unwrap().id;
-        catalog.routing().partition(table, execution_entity(machine.id, name).token).unwrap().clone()
+        catalog.routing().partition(table, execution_entity(machine.id, name).token.start()).unwrap().clone()
     }
 
     fn leader(&self, machine: &Machine, name: &str) -> u64 {

@@ -70,7 +70,7 @@ fn a_table_without_a_range_key_is_read_in_pages() {
     (0..5).for_each(|a| drop(written(&mut leader, &format!("put a={a}"))));
     check_range(&leader, &page(0, PageRange::Hash { hash: number(2), range: None }), vec![item("a=2")]);
     items.sort_by_key(|item| primary_key(item).token());
-    check_range(&leader, &page(0, PageRange::Tokens(TokenRange::ALL)), items);
+    check_range(&leader, &page(0, PageRange::Span(KeySpan::ALL.into())), items);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn items_fetched_for_an_index_query_are_filtered_on_all_attributes_and_count_tow
     };
     let stopped = Some(Position { key: key_of("a=1 r=2"), index_range: Some(number(2)), index_key: Vec::new() });
     let items = vec![row::item_encoding(&item("r=2")).into()];
-    let expected = PageReply { items, count: 1, scanned_count: 2, read_bytes, fetched_bytes, stopped };
+    let expected = PageReply { items, count: 1, scanned_count: 2, read_bytes, fetched_bytes, stopped, rest: None };
     assert_eq!(read(&leader, &query), expected);
     let counted = read(&leader, &Page { items_as: ItemsAs::Count, ..query });
     assert_eq!(counted, PageReply { items: Vec::new(), ..expected });
@@ -134,7 +134,7 @@ fn global_index_query_matches_on_all_parts_of_a_compound_key() {
         }
     }
     items.sort_by_key(|item| Token::of_all(&[text("p"), KeyPart::from_value(&item["h"]).unwrap()]));
-    check_range(&leader, &Page { fetch_items: true, ..page(0, PageRange::Tokens(TokenRange::ALL)) }, items);
+    check_range(&leader, &Page { fetch_items: true, ..page(0, PageRange::Span(KeySpan::ALL.into())) }, items);
 }
 
 #[test]
@@ -146,16 +146,16 @@ fn query_is_served_only_by_the_partition_that_owns_its_hash_key() {
         [(index_leader(indexed_table()), of_index), (Leader::of(indexed_table()), of_table)]
     {
         let query = Command::Page(page(0, range));
-        leader.replica.state.progress.tokens = TokenRange { first: token, last: token };
+        leader.replica.state.progress.span = KeySpan::of_tokens(token, token);
         assert!(leader.read(&query).is_ok());
-        leader.replica.state.progress.tokens = TokenRange { first: Token::MIN, last: Token(token.0 - 1) };
+        leader.replica.state.progress.span = KeySpan::of_tokens(Token::MIN, Token(token.0 - 1));
         assert_eq!(leader.read(&query), Err(Refusal::StaleEpoch { current: 1 }));
     }
 }
 
 #[test]
 fn page_with_invalid_index_or_start_key_is_refused() {
-    let scan = |index| page(index, PageRange::Tokens(TokenRange::ALL));
+    let scan = |index| page(index, PageRange::Span(KeySpan::ALL.into()));
     let after = Some(Position { key: key_of("a=1 r=1"), index_range: None, index_key: vec![text("p")] });
     let mut of_vectors = indexed_table();
     let (attribute, distance) = ("v".to_owned(), DistanceFunction::Cosine);
@@ -177,9 +177,9 @@ fn a_scan_stays_within_its_segment_and_its_partition() {
     let (mut leader, mut items) = filled();
     items.sort_by_key(|item| primary_key(item).token());
     let token = primary_key(&items[12]).token();
-    let middle = TokenRange { first: token, last: token };
-    for own in [middle, TokenRange::ALL] {
-        leader.replica.state.progress.tokens = own;
-        check_range(&leader, &page(0, PageRange::Tokens(middle)), items[12..24].to_vec());
+    let middle = KeySpan::of_tokens(token, token);
+    for own in [middle, KeySpan::ALL] {
+        leader.replica.state.progress.span = own;
+        check_range(&leader, &page(0, PageRange::Span(middle.into())), items[12..24].to_vec());
     }
 }

@@ -205,7 +205,7 @@ impl Chains {
         }
         let parts = cursors.into_iter().map(|(partition, cursor)| PartitionFiles {
             partition: partition.id.0,
-            token: partition.tokens.first.0,
+            token: partition.span.first.token().0,
             after: cursor.after,
             copied_at: cursor.snapshot_consistent_at().unwrap_or(cursor.log.up_to),
             base_files: cursor.files.iter().map(File::from).collect(),

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_archive::{ItemChange, Row};
 use stator_backup_state::export::{Export, ExportState};
-use stator_catalog::{TokenRange, archive::ChainId};
+use stator_catalog::{KeySpan, archive::ChainId};
 use stator_cluster::Node;
-use stator_item::TableId;
+use stator_item::{TableId, Token};
 use stator_mutants::{Mutant, is};
 use std::{sync::Arc, time::Duration};
 
@@ -77,8 +77,8 @@ impl ExportReader {
         if self.part >= self.partitions {
             return Err(ArchiveError::Lost(format!("the export has no partition with index {}", self.part)));
         }
-        let tokens = TokenRange::slice(self.part, self.partitions);
-        let (start, after, settings) = (tokens.first.0, self.after.clone(), &self.archive.settings);
+        let (Token(start), Token(last)) = KeySpan::slice(self.part, self.partitions).tokens().into_inner();
+        let (after, settings) = (self.after.clone(), &self.archive.settings);
         let entries = match (self.entries.take(), self.after_ms) {
             (Some(entries), _) => entries,
             (None, None) => Entries::All(Box::new(first.items(start..=u64::MAX, after, settings))),
@@ -90,10 +90,8 @@ impl ExportReader {
         self.node.requests().idle(self.node.environment(), IDLE_WAIT_TIMEOUT).await;
         let entry = |Row { key, item }| ItemChange { key, at_ms: first.at_ms, old: None, new: Some(item) };
         let mut read = match entries {
-            Entries::All(items) => {
-                items.next(tokens.last.0).await.map(|rows| Some(rows?.into_iter().map(entry).collect()))
-            }
-            Entries::Changed(changes) => changes.next(tokens.last.0).await,
+            Entries::All(items) => items.next(last).await.map(|rows| Some(rows?.into_iter().map(entry).collect())),
+            Entries::Changed(changes) => changes.next(last).await,
         };
         // Mark a backup chain as damaged only if the export reads from a single chain. With several chains, it is
         // unknown which one is damaged.

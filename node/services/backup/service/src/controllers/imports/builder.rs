@@ -229,7 +229,7 @@ impl PartitionBuild {
             };
             let Some(merge) = store.blocking(start).await?? else { return Ok(()) };
             first = merge.next_run;
-            let (rows, replica) = (BulkRows::new(self.table.clone(), self.replica.tokens()), self.replica.clone());
+            let (rows, replica) = (BulkRows::new(self.table.clone(), self.replica.span()), self.replica.clone());
             let mut writer = MergeWriter { replica, merge, rows, load: None, file_bytes, is_done: false };
             while !writer.is_done {
                 let (items, bytes);

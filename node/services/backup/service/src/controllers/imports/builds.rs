@@ -66,7 +66,7 @@ impl RunWriter {
     pub fn add(&mut self, worker: &Worker, items: Vec<(Key, Bytes)>) -> Result<(), StopReason> {
         let catalog = worker.shared.node.catalog();
         for (key, item) in items {
-            let partition = catalog.routing().partition(self.table.id, key.token()).ok_or(StopReason::Superseded)?;
+            let partition = catalog.routing().partition(self.table.id, key.position()).ok_or(StopReason::Superseded)?;
             let row_key = Bytes::from(item_row_key(&self.table, &key));
             self.bytes += ITEM_OVERHEAD_BYTES + row_key.len() + item.len();
             self.items.entry(partition.id).or_default().insert(row_key, item);

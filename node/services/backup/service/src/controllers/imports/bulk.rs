@@ -139,9 +139,9 @@ impl BulkSink<'_> {
 
     async fn put(&self, worker: &Worker, mut put: Put) -> Result<PutOutcome, Refusal> {
         put.options.old_item_on_failure = self.job.request.settings.output.has_failed_conditions;
-        let (partition_client, token) = (worker.shared.node.partition_client(), put.key.token());
+        let (partition_client, position) = (worker.shared.node.partition_client(), put.key.position());
         match partition_client
-            .submit(self.job.table, token, Command::Put(put), Consistency::Strong, worker.deadline())
+            .submit(self.job.table, position, Command::Put(put), Consistency::Strong, worker.deadline())
             .await
         {
             Ok(Reply::Written(written)) => Ok(PutOutcome::Written(written)),

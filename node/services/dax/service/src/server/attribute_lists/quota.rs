@@ -99,7 +99,7 @@ impl Quota {
         let key = Key { hash: KeyPart::String(owner_arn(caller).to_owned()), range: None };
         let addition = |(counter, amount): (&str, i64)| (Path::attribute(counter), Value::Number(amount.into()));
         let update = Update { adds: COUNTERS.into_iter().zip(amounts).map(addition).collect(), ..Update::default() };
-        let (target, options) = ((table, key.token()), WriteOptions { condition, ..WriteOptions::default() });
+        let (target, options) = ((table, key.position()), WriteOptions { condition, ..WriteOptions::default() });
         let command = UpdateItem { key, update: Some(update), options };
         self.partition_client.ask(target, command, Consistency::Strong, deadline).await.map(drop)
     }

@@ -4,9 +4,9 @@
 //! `LastEvaluatedKey` must be a key, and the next page starts at its token. So the page ends at the next item, or at a
 //! key that no item has and whose token is in the empty partitions just read.
 
-use super::{Paging, Template, position_token};
+use super::{Paging, Template};
 use bytes::Bytes;
-use stator_catalog::{KeyAttribute, TableDescription, TokenRange};
+use stator_catalog::{KeyAttribute, KeySpan, TableDescription};
 use stator_commands::items::Position;
 use stator_item::{Key, KeyPart, KeyType, Number, Token};
 
@@ -18,29 +18,29 @@ const WIDTH_MIN: u64 = 1 << 52;
 const CANDIDATES_MAX: u64 = 1 << 16;
 
 impl Paging {
-    pub(super) fn count_partition(&mut self, partition: TokenRange, scanned_count: u64) {
+    pub(super) fn count_partition(&mut self, partition: KeySpan, scanned_count: u64) {
         self.partitions_read += 1;
         // The previous page may have returned items of the token at which this one began.
-        let after_start = self.next.map(|start| Token(start.0.saturating_add(1)));
+        let after_start = self.next.and_then(|start| start.token().end().next());
         let first = self.empty.map(|empty| empty.first).or(after_start).filter(|_| scanned_count == 0);
-        self.empty = first.map(|first| TokenRange { first, last: partition.last });
+        self.empty = first.map(|first| KeySpan { first, last: partition.last });
     }
 
     /// Ends the page, now or at the next item, if it has read [`SCAN_PARTITIONS_MAX`] partitions. Call it after each
     /// [`absorb`](Paging::absorb).
     pub fn limit_partitions(&mut self, table: &TableDescription) {
-        if self.next.is_none() || self.partitions_read < SCAN_PARTITIONS_MAX {
+        if self.next.is_none() || self.partitions_read < SCAN_PARTITIONS_MAX || self.remaining_span().is_none() {
             return;
         }
         self.items_left = Some(1);
-        let Some(empty) = self.empty.filter(|empty| empty.last.0.saturating_sub(empty.first.0) >= WIDTH_MIN) else {
+        let Some(empty) = self.empty.filter(|empty| empty.token_count() > u128::from(WIDTH_MIN)) else {
             return;
         };
         // The next page reads the partitions after the key again.
-        let empty = TokenRange { first: Token(empty.last.0 - WIDTH_MIN), ..empty };
-        let hash_parts = self.template.global.map(|(_, count)| count);
+        let empty = KeySpan { first: Token(empty.last.token().0 - WIDTH_MIN).start(), ..empty };
+        let hash_parts = self.template.hash_parts();
         let mut candidates = (0..CANDIDATES_MAX).map(|number| self.template.numbered_position(table, number));
-        if let Some(position) = candidates.find(|position| empty.contains(position_token(position, hash_parts))) {
+        if let Some(position) = candidates.find(|position| empty.contains(position.key_position(hash_parts))) {
             (self.found.stopped, self.next) = (Some(position), None);
         }
     }

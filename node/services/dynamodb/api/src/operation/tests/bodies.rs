@@ -7,13 +7,13 @@ use crate::operation::{
 };
 use bytes::Bytes;
 use stator_aws::ErrorResponse;
-use stator_catalog::{TableDescription, TableStatus, TokenRange};
+use stator_catalog::{KeySpan, TableDescription, TableStatus};
 use stator_commands::{
     Command, Refusal, Reply,
     items::{GetReply, PageRange, PageReply, Position, WriteReply},
 };
 use stator_item::row::item_encoding;
-use stator_item::{IndexNumber, Item, Key, KeyPart, Number, Token, Value};
+use stator_item::{IndexNumber, Item, Key, KeyPart, KeyPosition, Number, Token, Value};
 use std::sync::Arc;
 
 const KEY: &str = r#""Key":{"artist":{"S":"a"},"track":{"N":"1"}}"#;
@@ -159,21 +159,22 @@ fn query_response_has_one_page_and_last_evaluated_key() {
         "Select":"ALL_ATTRIBUTES","ReturnConsumedCapacity":"INDEXES","ExpressionAttributeValues":{":a":{"S":"a"}}}"#;
     let query = Query::parse(body.as_bytes()).expect("the request should be valid");
     let mut paging = query.paging(&table()).expect("the request should match the table");
-    assert_eq!(paging.next_token(), Some(Token::of(&KeyPart::String("a".into()))));
-    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("expected a page command") };
+    assert_eq!(paging.next_position().map(|next| next.token()), Some(Token::of(&KeyPart::String("a".into()))));
+    let Command::Page(page) = paging.page(KeySpan::ALL) else { panic!("expected a page command") };
     assert!(page.fetch_items && page.items_max == Some(2) && page.bytes_max == 1 << 20 && page.index == IndexNumber(1));
     paging.absorb(
-        TokenRange::ALL,
+        KeySpan::ALL,
         PageReply {
             items: vec![format!(",{}", item_json(1)).into(), format!(",{}", item_json(2)).into()],
             count: 2,
             scanned_count: 2,
             read_bytes: 5000,
             fetched_bytes: vec![1, 4097],
+            rest: None,
             stopped: Some(position(2, Some(KeyPart::String("t".into())))),
         },
     );
-    assert_eq!(paging.next_token(), None);
+    assert_eq!(paging.next_position(), None);
     let expected = format!(
         concat!(
             r#"{{"ConsumedCapacity":{{"CapacityUnits":2.5,"#,
@@ -194,8 +195,8 @@ fn run_scan(body: &str) -> (Vec<(PageRange, Option<u64>)>, String) {
         .and_then(|scan| scan.paging(&table()))
         .expect("the request should match the table");
     let mut pages = Vec::new();
-    while let Some(token) = paging.next_token() {
-        let partition = (0..4).map(|number| TokenRange::slice(number, 4)).find(|partition| partition.contains(token));
+    while let Some(token) = paging.next_position() {
+        let partition = (0..4).map(|number| KeySpan::slice(number, 4)).find(|partition| partition.contains(token));
         let partition = partition.expect("the partitions should cover all tokens");
         let Command::Page(page) = paging.page(partition) else { panic!("expected a page command") };
         pages.push((page.range, page.items_max));
@@ -212,11 +213,11 @@ fn scan_page_reads_a_bounded_number_of_partitions_and_the_next_one_resumes_there
         let (mut request, mut pages, mut read) = (serde_json::json!({"TableName": "music"}), 0, 0);
         while pages == 0 || pages < 10 && !request["ExclusiveStartKey"].is_null() {
             let mut paging = Scan::parse(request.to_string().as_bytes()).unwrap().paging(&table).unwrap();
-            let first = ((u128::from(paging.next_token().unwrap().0) * u128::from(count)) >> 64) as u64;
+            let first = ((u128::from(paging.next_position().unwrap().token().0) * u128::from(count)) >> 64) as u64;
             assert!(pages == 0 || (read - 128..read).contains(&first), "page {pages} starts at {first}, not {read}");
             read = first;
-            while paging.next_token().is_some() {
-                paging.absorb(TokenRange::slice(read, count), PageReply::default());
+            while paging.next_position().is_some() {
+                paging.absorb(KeySpan::slice(read, count), PageReply::default());
                 paging.limit_partitions(&table);
                 read += 1;
             }
@@ -232,7 +233,7 @@ fn scan_page_reads_a_bounded_number_of_partitions_and_the_next_one_resumes_there
 fn scan_page_that_finds_an_item_in_each_of_many_partitions_ends_at_the_next_item() {
     let mut paging = Scan::parse(br#"{"TableName":"music"}"#).unwrap().paging(&table()).unwrap();
     for number in 0..=128 {
-        let partition = TokenRange::slice(number, 1_000);
+        let partition = KeySpan::slice(number, 1_000);
         let Command::Page(page) = paging.page(partition) else { panic!("expected a page command") };
         assert_eq!(page.items_max, (number == 128).then_some(1));
         paging.absorb(partition, PageReply { scanned_count: 1, ..PageReply::default() });
@@ -242,20 +243,15 @@ fn scan_page_that_finds_an_item_in_each_of_many_partitions_ends_at_the_next_item
 
 #[test]
 fn scan_visits_partitions_in_key_hash_order() {
-    let tokens = |number, count| PageRange::Tokens(TokenRange::slice(number, count));
+    let span = |number, count| PageRange::Span(KeySpan::slice(number, count).into());
     for (rest, expected) in [
         (
             r#","Limit":20"#,
-            vec![
-                (tokens(0, 4), Some(20)),
-                (tokens(1, 4), Some(17)),
-                (tokens(2, 4), Some(14)),
-                (tokens(3, 4), Some(11)),
-            ],
+            vec![(span(0, 4), Some(20)), (span(1, 4), Some(17)), (span(2, 4), Some(14)), (span(3, 4), Some(11))],
         ),
-        (r#","Segment":0,"TotalSegments":2"#, vec![(tokens(0, 4), None), (tokens(1, 4), None)]),
-        (r#","Segment":1,"TotalSegments":2"#, vec![(tokens(2, 4), None), (tokens(3, 4), None)]),
-        (r#","Segment":5,"TotalSegments":8"#, vec![(tokens(5, 8), None)]),
+        (r#","Segment":0,"TotalSegments":2"#, vec![(span(0, 4), None), (span(1, 4), None)]),
+        (r#","Segment":1,"TotalSegments":2"#, vec![(span(2, 4), None), (span(3, 4), None)]),
+        (r#","Segment":5,"TotalSegments":8"#, vec![(span(5, 8), None)]),
     ] {
         let (pages, response) = run_scan(&format!(r#"{{"TableName":"music","Select":"COUNT"{rest}}}"#));
         let (count, scanned_count) = (expected.len(), expected.len() * 3);
@@ -287,10 +283,10 @@ fn scan_resumes_after_exclusive_start_key() {
     let paging = Scan::parse(body.as_bytes())
         .and_then(|scan| scan.paging(&table()))
         .expect("the request should match the table");
-    assert_eq!(paging.next_token(), Some(start.key.token()));
-    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("expected a page command") };
+    assert_eq!(paging.next_position(), Some(start.key.position()));
+    let Command::Page(page) = paging.page(KeySpan::ALL) else { panic!("expected a page command") };
     assert_eq!(page.after, Some(start.clone()));
-    assert_eq!(page.range, PageRange::Tokens(TokenRange { first: start.key.token(), last: Token::MAX }));
+    assert_eq!(page.range, PageRange::Span(KeySpan { first: start.key.position(), last: KeyPosition::MAX }.into()));
 }
 
 fn tables() -> Tables {

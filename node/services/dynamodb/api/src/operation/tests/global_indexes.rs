@@ -5,7 +5,7 @@ use crate::operation::{ManyItems, Query, Scan};
 use serde_json::{Value as Json, json};
 use stator_aws::ErrorResponse;
 use stator_catalog::{
-    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, TableDescription, Throughput, TokenRange,
+    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySpan, TableDescription, Throughput,
 };
 use stator_commands::{
     Command,
@@ -81,8 +81,8 @@ fn global_index_query_is_routed_by_all_hash_attributes() {
     let hash = vec![KeyPart::String("x".into()), number(1)];
     let paging = query("by_place", "city = :s AND era = :n AND grade = :m AND track > :n", json!({})).unwrap();
     assert_eq!(paging.table_id(&table()), TableId(11));
-    assert_eq!(paging.next_token(), Some(Token::of_all(&hash)));
-    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("expected a page command") };
+    assert_eq!(paging.next_position().map(|next| next.token()), Some(Token::of_all(&hash)));
+    let Command::Page(page) = paging.page(KeySpan::ALL) else { panic!("expected a page command") };
     let PageRange::Compound { hash: requested, equal, range } = page.range else { panic!("{:?}", page.range) };
     assert_eq!((requested, equal), (hash, vec![number(2)]));
     assert!(matches!(range, Some(stator_expression::RangeCondition::Greater(_))));
@@ -158,8 +158,7 @@ fn position(city: &str) -> Position {
 #[test]
 fn global_index_page_resumes_after_last_evaluated_key() {
     let mut paging = query("by_place", "city = :s AND era = :n", json!({"Limit": 1})).unwrap();
-    paging
-        .absorb(TokenRange::ALL, PageReply { stopped: Some(position("x")), scanned_count: 1, ..PageReply::default() });
+    paging.absorb(KeySpan::ALL, PageReply { stopped: Some(position("x")), scanned_count: 1, ..PageReply::default() });
     let reply: Json = serde_json::from_slice(&super::body(&paging, &table())).unwrap();
     let key = json!({
         "artist": {"S": "a"}, "track": {"N": "7"}, "city": {"S": "x"}, "era": {"N": "1"}, "grade": {"N": "5"},
@@ -167,11 +166,11 @@ fn global_index_page_resumes_after_last_evaluated_key() {
     assert_eq!(reply["LastEvaluatedKey"], key);
     let start = |key: &Json| json!({"ExclusiveStartKey": key});
     let further = query("by_place", "city = :s AND era = :n", start(&key)).unwrap();
-    let Command::Page(page) = further.page(TokenRange::ALL) else { panic!("expected a page command") };
+    let Command::Page(page) = further.page(KeySpan::ALL) else { panic!("expected a page command") };
     assert_eq!(page.after, Some(position("x")));
     // A scan resumes in the partition that holds the index key, not the table key.
     let scan = Scan::parse(&body("by_place", start(&key))).and_then(|scan| scan.paging(&table())).unwrap();
-    assert_eq!(scan.next_token(), Some(Token::of_all(&position("x").index_key[..2])));
+    assert_eq!(scan.next_position().map(|next| next.token()), Some(Token::of_all(&position("x").index_key[..2])));
 
     let changed = |name: &str, value: Json| {
         let mut key = key.clone();

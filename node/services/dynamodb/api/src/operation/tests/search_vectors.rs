@@ -4,7 +4,7 @@ use super::*;
 use crate::fuzz::vector_table;
 use crate::operation::{ManyItems, Query, Scan, SearchVectors, VectorSearch};
 use serde_json::{Value as Json, json};
-use stator_catalog::{IndexStatus, TokenRange};
+use stator_catalog::{IndexStatus, KeySpan};
 use stator_commands::{
     Reply,
     vectors::{Neighbour, SearchRange, SearchResult},
@@ -36,9 +36,9 @@ fn start_search(body: &str) -> VectorSearch {
 fn search_vectors_reads_all_partitions_unless_the_index_has_a_partition_key() {
     let all = start_search(&body("near", json!({})));
     assert_eq!((all.token(), all.index_id().0), (None, 10));
-    let here = TokenRange::slice(1, 4);
+    let here = KeySpan::slice(1, 4);
     let Command::Search(search) = all.page(here, None) else { panic!("expected a search command") };
-    assert_eq!((search.range, search.vector, search.nearest_max), (SearchRange::Tokens(here), vec![1.0, 0.5, -2.0], 2));
+    assert_eq!((search.range, search.vector, search.nearest_max), (SearchRange::Span(here), vec![1.0, 0.5, -2.0], 2));
 
     let one = start_search(&label_search_body("label = :l", json!({})));
     let label = KeyPart::String("x".into());
@@ -148,7 +148,7 @@ fn search_merges_the_nearest_results_of_all_partitions() {
     let more = search.absorb(found(vec![neighbor(-9.5, "a"), neighbor(3.0, "b")], Some("row")));
     assert_eq!(more, Ok(Some("row".into())));
     assert_eq!(search.absorb(found(vec![neighbor(0.0, "c")], None)), Ok(None));
-    let Command::Search(next) = search.page(TokenRange::ALL, None) else { panic!("expected a search command") };
+    let Command::Search(next) = search.page(KeySpan::ALL, None) else { panic!("expected a search command") };
     assert_eq!(
         next.distance_max,
         Some(0.0),

@@ -4,7 +4,7 @@ use super::{accepted, assert_invalid, assert_rejected, format_error};
 use crate::fuzz::table;
 use crate::operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables, SelectReads};
 use bytes::Bytes;
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_commands::{
     Command, Refusal, Reply,
     items::{GetReply, Page, PageRange, PageReply, Position, Returns, WriteReply},
@@ -44,7 +44,7 @@ fn partiql_select_is_executed_as_a_query_or_scan() {
     assert!(matches!(one.range, PageRange::Hash { range: Some(_), .. }));
     assert!(one.backward && one.filter.is_some() && one.projection.is_some());
     let scan = page(r#"SELECT * FROM "music" WHERE track > 1"#);
-    assert!(matches!(scan.range, PageRange::Tokens(_)) && scan.filter.is_some() && scan.projection.is_none());
+    assert!(matches!(scan.range, PageRange::Span(_)) && scan.filter.is_some() && scan.projection.is_none());
     let index = page(r#"SELECT * FROM "music"."by_title" WHERE artist = 'x' AND title = 't'"#);
     assert!(index.index.0 == 1 && matches!(index.range, PageRange::Hash { range: Some(_), .. }));
     assert!(!index.fetch_items && page(r#"SELECT other FROM "music"."by_title" WHERE artist = 'x'"#).fetch_items);
@@ -213,7 +213,7 @@ fn next_token_from_before_a_table_was_recreated_is_rejected() {
     let key = Key { hash: KeyPart::String("x".into()), range: Some(KeyPart::Number(Number::from_u64(1))) };
     let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
     let SelectReads::Scan(paging) = pages.reads_mut() else { panic!("expected a scan") };
-    paging.absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
+    paging.absorb(KeySpan::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
     let mut out = Vec::new();
     input.render_read(&table(), &pages, &mut out).expect("the response should render");
     let out = String::from_utf8(out).expect("the response should be UTF-8");

@@ -5,13 +5,13 @@ use crate::operation::{ManyItems, Scan};
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::Value as Json;
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_commands::{
     Command,
     items::{PageRange, PageReply, Position},
 };
 use stator_item::json::write_item_json;
-use stator_item::{Item, Key, KeyPart, Number, Token};
+use stator_item::{Item, Key, KeyPart, KeyPosition, Number};
 
 /// A model table: its keys in scan order. Every item has a size of `item_bytes` bytes.
 struct Model {
@@ -26,7 +26,7 @@ impl Model {
             range: Some(KeyPart::Number(Number::from_u64(number as u64 % 3))),
         };
         let mut keys: Vec<Key> = (0..items_count).map(key).collect();
-        keys.sort_by_key(|key| (key.token(), key.clone()));
+        keys.sort_by_key(|key| (key.position(), key.clone()));
         Model { keys, item_bytes }
     }
 
@@ -43,11 +43,11 @@ impl Model {
     /// Returns the reply that a partition would give to a command that reads one page of a scan.
     fn answer(&self, command: Command) -> PageReply {
         let Command::Page(page) = command else { panic!("expected a page command") };
-        let PageRange::Tokens(tokens) = page.range else { panic!("expected a token range") };
-        let scan_order = |key: &Key| (key.token(), key.clone());
+        let PageRange::Span(span) = page.range else { panic!("expected a token range") };
+        let scan_order = |key: &Key| (key.position(), key.clone());
         let after = page.after.map(|position| scan_order(&position.key));
         let mut reply = PageReply::default();
-        for key in self.keys.iter().filter(|key| tokens.contains(key.token())) {
+        for key in self.keys.iter().filter(|key| span.contains(key.position())) {
             if after.as_ref().is_some_and(|after| scan_order(key) <= *after) {
                 continue;
             }
@@ -69,8 +69,8 @@ impl Model {
         let body = format!(r#"{{"TableName":"music"{rest}{start}}}"#);
         let mut paging =
             Scan::parse(body.as_bytes()).and_then(|scan| scan.paging(&table())).expect("the request should be valid");
-        while let Some(token) = paging.next_token() {
-            let partition = partition_of(token, partitions_count);
+        while let Some(position) = paging.next_position() {
+            let partition = partition_of(position, partitions_count);
             let reply = self.answer(paging.page(partition));
             paging.absorb(partition, reply);
         }
@@ -78,10 +78,10 @@ impl Model {
     }
 }
 
-fn partition_of(token: Token, count: u64) -> TokenRange {
+fn partition_of(position: KeyPosition, count: u64) -> KeySpan {
     (0..count)
-        .map(|number| TokenRange::slice(number, count))
-        .find(|range| range.contains(token))
+        .map(|number| KeySpan::slice(number, count))
+        .find(|range| range.contains(position))
         .expect("the partitions should cover all tokens")
 }
 

@@ -3,7 +3,7 @@
 use super::{GlobalIndexes, writer::IndexWriteError};
 use crate::handler::partitions;
 use futures::{StreamExt, stream::FuturesUnordered};
-use stator_catalog::TokenRange;
+use stator_catalog::KeySpan;
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
 use stator_commands::{
@@ -56,9 +56,9 @@ impl<'a> Sending<'a> {
 impl GlobalIndexes {
     /// Returns the partitions of an index in token order.
     pub(super) fn receivers(&self, index: TableId) -> Result<Vec<Receiver>, IndexWriteError> {
-        let partitions = partitions(&*self.partition_client, index, TokenRange::ALL);
+        let partitions = partitions(&*self.partition_client, index, KeySpan::ALL);
         let receivers: Vec<Receiver> =
-            partitions.map(|partition| Receiver { partition: partition.id, tokens: partition.tokens }).collect();
+            partitions.map(|partition| Receiver { partition: partition.id, span: partition.span }).collect();
         if receivers.is_empty() { Err(IndexWriteError::NoReceivers) } else { Ok(receivers) }
     }
 
@@ -67,7 +67,7 @@ impl GlobalIndexes {
         let (client, deadline) = (&self.partition_client, self.node.deadline(DELIVERY_TIMEOUT));
         let (index, up_to) = (delivery.index, delivery.up_to);
         let outcome = if stator_mutants::is(Mutant::DeliverByToken) {
-            client.ask((index, receiver.tokens.first), delivery, Consistency::Strong, deadline).await
+            client.ask((index, receiver.span.first), delivery, Consistency::Strong, deadline).await
         } else {
             // The successor of a merge must not get this delivery, which lacks the rows of its other half.
             client.ask_partition(receiver.partition, delivery, deadline).await
@@ -76,7 +76,7 @@ impl GlobalIndexes {
             return Ok(up_to);
         }
         let (delivered, now) = (outcome?, self.node.environment().clock.elapsed());
-        self.node.meters().record_index_full((table, index), receiver.tokens, delivered.full_for, now);
+        self.node.meters().record_index_full((table, index), receiver.span, delivered.full_for, now);
         self.deliveries.inc();
         Ok(delivered.up_to)
     }

@@ -67,7 +67,7 @@ pub(super) async fn write_index(
         wait_for_predecessors(indexes, leader, index).await?;
     }
     let Some(status) = feed_status(leader, index).await? else { return Ok(()) };
-    let session = Session::new(leader.replica.tokens(), status);
+    let session = Session::new(leader.replica.span(), status);
     let saved_at = indexes.node.environment().clock.elapsed();
     IndexWriter { indexes, leader, index, session, saved_at, batch_bytes: BATCH_BYTES_MIN }.run().await
 }

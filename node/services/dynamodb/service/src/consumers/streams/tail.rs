@@ -19,7 +19,7 @@ use stator_commands::{
 };
 use stator_dynamodb_api::operation::streams::{StreamPosition, shard_partition};
 use stator_environment::{Environment, Register};
-use stator_item::{PartitionId, TableId, Token};
+use stator_item::{KeyPosition, PartitionId, TableId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -101,8 +101,8 @@ pub struct TailRead {
 pub struct Tail {
     pub stream: StreamDescription,
     position: StreamPosition,
-    /// The last token and the id of each partition in `position`, by first token. The ranges do not overlap.
-    ranges: BTreeMap<Token, (Token, PartitionId)>,
+    /// The last key and the id of each partition in `position`, by first key. The ranges do not overlap.
+    ranges: BTreeMap<KeyPosition, (KeyPosition, PartitionId)>,
     /// The successors of merges that wait for a source, by id. Each has the sources that are read to their end, with
     /// the position after their last record. These stay in `position` and `ranges`, or a resumed tail would repeat
     /// them.
@@ -210,11 +210,11 @@ impl Tail {
 
     /// Starts reading a partition at `next`, unless it overlaps a partition that is being read.
     fn follow(&mut self, partition: &PartitionDescription, next: SequenceNumber) {
-        let before = self.ranges.range(..=partition.tokens.last).next_back();
-        if before.is_some_and(|(_, (last, _))| *last >= partition.tokens.first) {
+        let before = self.ranges.range(..=partition.span.last).next_back();
+        if before.is_some_and(|(_, (last, _))| *last >= partition.span.first) {
             return;
         }
-        self.ranges.insert(partition.tokens.first, (partition.tokens.last, partition.id));
+        self.ranges.insert(partition.span.first, (partition.span.last, partition.id));
         self.position.next.insert(partition.id, next);
         self.running += 1;
         let reading = self.reader(partition.id).run(next, self.sender.clone());
@@ -224,8 +224,8 @@ impl Tail {
     /// Starts reading the successors of merges whose tokens have no earlier records left.
     fn follow_merged(&mut self) {
         for (id, (merged, sources)) in std::mem::take(&mut self.merges) {
-            let not_after = self.ranges.range(..=merged.tokens.last).rev().map(|(_, range)| range);
-            let mut overlapping = not_after.take_while(|(last, _)| *last >= merged.tokens.first);
+            let not_after = self.ranges.range(..=merged.span.last).rev().map(|(_, range)| range);
+            let mut overlapping = not_after.take_while(|(last, _)| *last >= merged.span.first);
             if !overlapping.all(|(_, partition)| sources.contains_key(partition)) {
                 self.merges.insert(id, (merged, sources));
                 continue;
@@ -270,7 +270,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Starts reading the oldest partition of each token range that has no reader.
+    /// Starts reading the oldest partition of each span that has no reader.
     fn follow_remaining(&mut self, catalog: &Catalog) {
         let table = self.position.table;
         for partition in Resizes(catalog).retired(table).chain(catalog.routing().partitions(table)) {

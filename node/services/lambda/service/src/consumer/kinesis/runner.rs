@@ -80,11 +80,11 @@ impl Runner {
         let (mut sessions, mut started) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             changes.borrow_and_update();
-            let (source, tokens) = (self.source(), self.replica.description().tokens);
+            let (source, span) = (self.source(), self.replica.description().span);
             let local: BTreeSet<u32> = source
                 .iter()
                 .flat_map(|(_, stream)| {
-                    stream.shards.iter().filter(|shard| tokens.contains(stream.entity(shard).token))
+                    stream.shards.iter().filter(|shard| span.has_whole_token(stream.entity(shard).token))
                 })
                 .map(|shard| shard.index)
                 .collect();

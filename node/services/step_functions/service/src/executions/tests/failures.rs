@@ -17,7 +17,7 @@ impl Cluster {
 
     async fn split(&self, machine: &Machine) {
         let (old, token) = (self.partition(machine, "e"), execution_entity(machine.id, "e").token);
-        let cut = stator_item::Token(token.0 + 1);
+        let cut = stator_item::Token(token.0 + 1).start();
         self.change(Change::Resize(ResizeChange::PlanSplit { partition: old.id, epoch: old.epoch, cut })).await;
         let has_no_plan = || Resizes(&self.any().messages.tables.catalog()).plans().next().is_none();
         wait_until("the split", async || self.partition(machine, "e").id != old.id && has_no_plan()).await;

@@ -105,17 +105,17 @@ impl Builder {
         catalog: &Catalog,
     ) -> Result<(Build, u64), ArchiveError> {
         self.purged.purge(replica, catalog).await?;
-        let (mut shared, tokens) = (self.wait_for_turn(replica, lock).await, replica.tokens());
+        let mut shared = self.wait_for_turn(replica, lock).await;
+        // The partitions of a new table have whole tokens.
+        let (Token(first), Token(last)) = replica.span().tokens().into_inner();
         let mut source = match shared.take() {
-            Some(source) if *source.tokens.start() == tokens.first.0 && source.tokens.contains(&tokens.last.0) => {
-                source
-            }
+            Some(source) if *source.tokens.start() == first && source.tokens.contains(&last) => source,
             Some(source) => self.source(replica, source.point),
             None => self.source(replica, self.restores.point(restore, catalog).await?),
         };
         let ingested = self.ingest(replica, table, &mut source).await;
         let (build, counts) = self.restores.break_if_damaged(restore, catalog, ingested).await?;
-        source.tokens = tokens.last.0.saturating_add(1)..=*source.tokens.end();
+        source.tokens = last.saturating_add(1)..=*source.tokens.end();
         let bytes_expected = shared.insert(source).point.items_bytes();
         drop(shared);
         // Count the stored rows, because `counts` only repeats the number of items that were read from the archive.
@@ -126,9 +126,9 @@ impl Builder {
 
     /// Waits while this node builds the preceding partition, and then locks the table.
     async fn wait_for_turn<'a>(&self, replica: &Replica, lock: &'a TableLock) -> MutexGuard<'a, Option<Source>> {
-        let (node, table, first) = (&self.restores.0.node, replica.table_id(), replica.tokens().first);
+        let (node, table, first) = (&self.restores.0.node, replica.table_id(), replica.span().first);
         let is_next = |catalog: &Catalog| {
-            let previous = first.0.checked_sub(1).and_then(|token| catalog.routing().partition(table, Token(token)));
+            let previous = first.previous().and_then(|position| catalog.routing().partition(table, position));
             previous.is_none_or(|previous| !is_built_by(catalog, previous, node.id()))
         };
         while !node.wait_for_catalog(is_next, node.deadline(TURN_TIMEOUT)).await {
@@ -139,12 +139,12 @@ impl Builder {
 
     /// Returns a reader of the replica's tokens and of the following partitions that this node builds.
     fn source(&self, replica: &Replica, point: RestorePoint) -> Source {
-        let (node, settings, first) =
-            (&self.restores.0.node, &self.restores.0.archive.settings, replica.tokens().first);
+        let (node, settings, first) = (&self.restores.0.node, &self.restores.0.archive.settings, replica.span().first);
         let catalog = node.catalog();
-        let following = catalog.routing().partitions(replica.table_id()).filter(|other| other.tokens.first > first);
+        let following = catalog.routing().partitions(replica.table_id()).filter(|other| other.span.first > first);
         let own = following.take_while(|other| is_built_by(&catalog, other, node.id())).last();
-        let tokens = first.0..=own.map_or(replica.tokens().last.0, |partition| partition.tokens.last.0);
+        let tokens =
+            first.token().0..=own.map_or(replica.span().last.token().0, |partition| partition.span.last.token().0);
         Source { items: point.items(tokens.clone(), Bytes::new(), settings), point, tokens }
     }
 
@@ -157,7 +157,7 @@ impl Builder {
     ) -> Result<(Build, Vec<IndexCount>), ArchiveError> {
         let (node, archive) = (&self.restores.0.node, &self.restores.0.archive);
         let (environment, settings) = (node.environment(), &archive.settings);
-        let (last, bytes_expected) = (replica.tokens().last.0, point.items_bytes());
+        let (last, bytes_expected) = (replica.span().last.token().0, point.items_bytes());
         let (sender, mut batches) = mpsc::channel(READ_AHEAD_BATCHES_MAX);
         let read = async move {
             while let Some(batch) = items.next(last).await? {
@@ -257,7 +257,7 @@ impl FileWriter {
         table: Arc<TableDescription>,
         settings: &Settings,
     ) -> Result<FileWriter, ArchiveError> {
-        let (rows, items) = (BulkRows::new(table, replica.tokens()), replica.bulk_load()?);
+        let (rows, items) = (BulkRows::new(table, replica.span()), replica.bulk_load()?);
         // By default, ingest items every 64 MiB, and buffer 16 MiB of local index entries.
         let (items_bytes_max, buffered_bytes_max) = (8 * settings.file_bytes as usize, settings.fold_bytes_max / 4);
         let progress = Build::default();
