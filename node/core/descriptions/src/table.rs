@@ -442,7 +442,7 @@ impl TableDescription {
     pub fn splits_by_sort_key(&self, rows: TableId) -> bool {
         match self.global_index_by_id(rows) {
             Some(index) => index.vector.is_none(),
-            None => false,
+            None => self.local_indexes.is_empty(),
         }
     }
 

@@ -8,6 +8,7 @@ pub(super) mod repartitioning;
 pub(super) mod resizes;
 pub(super) mod safeguards;
 mod segments;
+pub(super) mod sort_keys;
 pub(super) mod stored_files;
 
 pub(super) use chains::{

@@ -375,6 +375,9 @@ scenarios! {
     INDEX_PARTITION_DOWN = "index-partition-down", resized_indexes::index_partition_down;
     /// One partition key of a global index splits and merges by sort key, during queries, writes and crashes.
     INDEX_SPLITS_BY_SORT_KEY = "index-splits-by-sort-key", sort_keys::of_index;
+    /// One partition key of a table with a stream splits and merges by sort key, during queries, transactions and
+    /// crashes.
+    TABLE_SPLITS_BY_SORT_KEY = "table-splits-by-sort-key", sort_keys::of_table;
     /// The balancer merges the idle partitions of a global index and of a vector index.
     COLD_INDEXES = "cold-indexes", partition_counts::cold_indexes;
     /// The Raft entries of an indexed write are counted with 1 and with 32 partitions.

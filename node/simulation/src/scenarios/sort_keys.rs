@@ -176,3 +176,22 @@ pub(super) fn of_index(seed: u64) -> ScenarioResult {
         take_steps(ctx, index, async || check_reads(ctx, &source, "g").await).await
     })
 }
+
+pub(super) fn of_table(seed: u64) -> ScenarioResult {
+    run(seed, async |ctx, described| {
+        let source = json!({"TableName": TABLE, "ConsistentRead": true});
+        let gets = [0, ITEMS - 1].map(|sort_key| json!({"Get": {"TableName": TABLE, "Key": key(sort_key)}}));
+        let check = async || {
+            let got = request_ok(ctx, Operation::TransactGetItems, json!({"TransactItems": gets})).await;
+            let [first, last] = [0, 1].map(|at: usize| got["Responses"][at]["Item"]["v"].clone());
+            check_eq("values at both ends", first, last).or(check_reads(ctx, &source, "pk").await)
+        };
+        let mut result = take_steps(ctx, ctx.table, check).await;
+        // The request token has followed the transaction's first item through all steps.
+        write_all(ctx, 0).await;
+        let found = super::streams::values(ctx, &json!({"StreamArn": described["LatestStreamArn"]})).await;
+        let in_order: Vec<Json> = (0..=STEPS.len()).map(number).collect();
+        result.record(check_eq("values in the stream", found, vec![in_order; ITEMS as usize]));
+        result
+    })
+}

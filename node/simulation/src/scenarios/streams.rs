@@ -5,7 +5,7 @@ mod archived;
 mod splits;
 
 pub(super) use archived::{archived_records, encrypted_without_archive_key};
-pub(super) use splits::{merge_stream, missed_split, split_stream, tail_after_expiry};
+pub(super) use splits::{merge_stream, missed_split, split_stream, tail_after_expiry, values};
 
 use super::{
     ScenarioResult,

@@ -2,7 +2,7 @@ use crate::{
     testing::{active, cluster, done, refused, spec},
     *,
 };
-use stator_item::{NodeId, PartitionId, TableId, Token};
+use stator_item::{KeyPosition, NodeId, PartitionId, TableId, Token};
 
 const MIDDLE: Token = Token(1 << 63);
 
@@ -174,4 +174,31 @@ fn partitions_with_a_stream_merge_until_one_would_have_more_than_16_open_shards(
     let merge = merge_first(&catalog);
     assert!(reason(&mut catalog, merge).contains("more than 16 open shards"));
     assert_eq!(Catalog::decode(&catalog.encode()).unwrap(), catalog);
+}
+
+#[test]
+fn split_inside_a_token_routes_by_sort_key_and_merges_again() {
+    let (mut catalog, table) = table_of(1);
+    let (source, at) = (routed(&catalog, table)[0], |key: &str| KeyPosition::new(MIDDLE, key.as_bytes()));
+    let epoch = catalog.partition(source).unwrap().epoch;
+    let split = plan(&mut catalog, Change::Resize(ResizeChange::PlanSplit { partition: source, epoch, cut: at("m") }));
+    done(&mut catalog, Change::Resize(ResizeChange::Finish { plan: split.id() }));
+    let [left, right] = [0, 1].map(|half| split.successors[half].id);
+    let owners = ["", "lz", "m", "z"].map(|key| catalog.routing().partition(table, at(key)).unwrap().id);
+    assert_eq!(owners, [left, left, right, right]);
+    let merge = plan(&mut catalog, Change::Resize(ResizeChange::PlanMerge { left, right }));
+    assert_eq!(merge.successors[0].span, KeySpan::ALL);
+}
+
+#[test]
+fn split_inside_a_token_is_refused_with_a_local_index() {
+    let (mut catalog, table) = table_of(1);
+    let mut described = TableDescription::clone(catalog.table_by_id(table).unwrap());
+    let (name, number, range) = ("local".to_owned(), stator_item::IndexNumber(1), described.key.hash.clone());
+    described.local_indexes.push(LocalIndex { name, number, range, projection: IndexProjection::All });
+    catalog.tables.insert(table, described.into());
+    let (partition, cut) = (routed(&catalog, table)[0], KeyPosition::new(MIDDLE, b"m"));
+    let epoch = catalog.partition(partition).unwrap().epoch;
+    let refusal = refused(&mut catalog, Change::Resize(ResizeChange::PlanSplit { partition, epoch, cut }));
+    assert!(refusal.to_string().contains("inside a partition key"), "{refusal}");
 }

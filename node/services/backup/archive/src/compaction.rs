@@ -1,7 +1,10 @@
 //! Decides where a backup chain starts after a compaction, and which of its files are no longer used
 //! (`docs/design/archive.md`, "Compaction").
 
-use crate::{LogEnd, Manifest, PartitionRange, Segment, lineage::resizes};
+use crate::{
+    LogEnd, Manifest, PartitionRange, Segment,
+    lineage::{has_all_sources, resizes},
+};
 use stator_changelog::SequenceNumber;
 use std::{
     cmp::Reverse,
@@ -31,7 +34,8 @@ pub(crate) fn covered(segments: &[Segment], start: SequenceNumber) -> BTreeSet<S
 impl Manifest {
     /// Divides the tokens into the most ranges that no listed partition crosses. Each can get a new base on its own.
     pub fn independent_ranges(&self) -> Vec<RangeInclusive<u64>> {
-        let mut firsts: BTreeSet<u64> = self.parts.iter().map(|part| part.token).collect();
+        let mut firsts: BTreeSet<u64> =
+            self.parts.iter().filter(|part| !part.shares_token).map(|part| part.token).collect();
         for successor in self.successors.iter().map(|successor| successor.range) {
             firsts.retain(|token| *token == successor.first_token || !successor.tokens().contains(token));
         }
@@ -39,7 +43,7 @@ impl Manifest {
         firsts.iter().zip(lasts).map(|(first, last)| *first..=last).collect()
     }
 
-    /// Returns the partitions at which the chain starts without its expired changes, in token order, each with its last
+    /// Returns the partitions at which the chain starts without its expired changes, in key order, each with its last
     /// expired record. `expired` has that record for the listed partitions that have one.
     pub fn starts_after(
         &self,
@@ -47,21 +51,26 @@ impl Manifest {
         ends: &[LogEnd],
     ) -> Vec<(PartitionRange, SequenceNumber)> {
         let start = |range: PartitionRange, after: SequenceNumber| {
-            (range.partition, (range, expired.get(&range.partition).map_or(after, |last| after.max(*last))))
+            (range, expired.get(&range.partition).map_or(after, |last| after.max(*last)))
         };
         let parts = self.parts.iter().zip(self.logs());
-        let mut starts: BTreeMap<u64, _> = parts.map(|(part, (range, _))| start(range, part.after)).collect();
+        let mut starts: Vec<_> = parts.map(|(part, (range, _))| start(range, part.after)).collect();
         let listed: BTreeSet<PartitionRange> = self.successors.iter().map(|successor| successor.range).collect();
         for (successors, sources) in resizes(ends) {
-            let is_expired = |end: &&LogEnd| starts.get(&end.partition).is_some_and(|(_, last)| *last >= end.up_to);
-            if sources.iter().all(is_expired) && successors.iter().all(|range| listed.contains(range)) {
-                starts.retain(|partition, _| sources.iter().all(|end| end.partition != *partition));
+            let expired_at = |end: &&LogEnd| {
+                starts.iter().position(|(range, last)| range.partition == end.partition && *last >= end.up_to)
+            };
+            let places: Option<Vec<usize>> = sources.iter().map(expired_at).collect();
+            if let Some(at) = places.and_then(|places| places.into_iter().min())
+                && has_all_sources(successors, &sources)
+                && successors.iter().all(|range| listed.contains(range))
+            {
+                // The successors take their sources' place, because tokens do not order the partitions within one.
+                starts.retain(|(range, _)| sources.iter().all(|end| end.partition != range.partition));
                 let after = sources.iter().map(|end| end.up_to).max().unwrap_or_default();
-                starts.extend(successors.iter().map(|range| start(*range, after)));
+                starts.splice(at..at, successors.iter().map(|range| start(*range, after)));
             }
         }
-        let mut starts: Vec<_> = starts.into_values().collect();
-        starts.sort_by_key(|(range, _)| range.first_token);
         starts
     }
 

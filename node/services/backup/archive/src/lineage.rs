@@ -5,12 +5,13 @@
 //! the changes of an item are in the logs of all partitions whose range contains it, in ascending order of partition
 //! id.
 
-use crate::{Manifest, Segment, compaction::covered, manifest::select_segments};
+use crate::{Manifest, PartitionFiles, Segment, compaction::covered, manifest::select_segments};
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-/// A partition and its inclusive range of partition key hashes (tokens).
+/// A partition and its inclusive range of partition key hashes (tokens). Partitions that were split by sort key
+/// share a token. Each then has the changes of some of its items, and readers need not know which.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct PartitionRange {
     /// The partition's ID.
@@ -47,7 +48,7 @@ pub struct LogEnd {
     pub up_to: SequenceNumber,
     /// The partition's last barrier, in milliseconds since the Unix epoch.
     pub barrier_ms: u64,
-    /// The partitions that continue the log, in token order.
+    /// The partitions that continue the log, in key order.
     pub successors: Vec<PartitionRange>,
 }
 
@@ -140,10 +141,17 @@ pub(crate) fn resizes(ends: &[LogEnd]) -> BTreeMap<&[PartitionRange], Vec<&LogEn
     resizes
 }
 
-/// Returns the tokens of the ranges if they are adjacent and do not overlap.
+/// Returns whether a merge has the markers of both sources. Their tokens do not show that, because one source alone may
+/// have a part of each.
+pub(crate) fn has_all_sources(successors: &[PartitionRange], sources: &[&LogEnd]) -> bool {
+    successors.len() > 1 || sources.len() > 1
+}
+
+/// Returns the tokens of the ranges if they are adjacent, or share only the token at which they meet.
 fn union(mut ranges: Vec<PartitionRange>) -> Option<RangeInclusive<u64>> {
-    ranges.sort_by_key(|range| range.first_token);
-    let are_adjacent = ranges.windows(2).all(|pair| pair[0].last_token.checked_add(1) == Some(pair[1].first_token));
+    ranges.sort_by_key(|range| (range.first_token, range.last_token));
+    let are_adjacent =
+        ranges.windows(2).all(|pair| matches!(pair[1].first_token.checked_sub(pair[0].last_token), Some(0 | 1)));
     are_adjacent.then_some(ranges.first()?.first_token..=ranges.last()?.last_token)
 }
 
@@ -151,7 +159,8 @@ impl Manifest {
     /// Returns the partition of `parts[number]` with its tokens, or `None` if there is no such part.
     pub fn range_of(&self, number: usize) -> Option<PartitionRange> {
         let part = self.parts.get(number)?;
-        let last_token = self.parts.get(number + 1).map_or(u64::MAX, |next| next.token.saturating_sub(1));
+        let before = |next: &PartitionFiles| next.token.saturating_sub(u64::from(!next.shares_token));
+        let last_token = self.parts.get(number + 1).map_or(u64::MAX, before);
         Some(PartitionRange { partition: part.partition, first_token: part.token, last_token })
     }
 
@@ -181,7 +190,7 @@ impl Manifest {
             let ends = ends_of.remove(&range.partition).unwrap_or_default();
             Log::new(range, after, listed.remove(&range.partition).unwrap_or_default(), &ends)
         };
-        // The ranges of the `open` logs always cover each token once.
+        // The ranges of the `open` logs always cover each key once.
         let (mut open, mut ended) = (BTreeMap::new(), BTreeMap::new());
         for (part, (range, _)) in self.parts.iter().zip(self.logs()) {
             let mut log = new_log(range, part.after);
@@ -198,7 +207,7 @@ impl Manifest {
             }
             let range = |end: &&LogEnd| open.get(&end.partition).filter(|log| !log.has_wrong_end).map(|log| log.range);
             let tokens = sources.iter().map(range).collect::<Option<_>>().and_then(union);
-            if tokens.is_none() || tokens != union(successors.to_vec()) {
+            if tokens.is_none() || tokens != union(successors.to_vec()) || !has_all_sources(successors, &sources) {
                 continue;
             }
             // Read all of each source's log, even if the source has reached `at_ms`. Otherwise a successor's change

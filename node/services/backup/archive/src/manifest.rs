@@ -31,7 +31,7 @@ pub struct Manifest {
     /// The backup that this manifest describes. `None` if the manifest describes the backup chain itself, in which case
     /// it lists no log segments.
     pub backup: Option<BackupLabel>,
-    /// The files of each partition that has a base snapshot, ordered by key hash range.
+    /// The files of each partition that has a base snapshot, in key order.
     pub parts: Vec<PartitionFiles>,
     /// The log segments of the partitions that splits and merges have created since, ordered by partition ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -83,6 +83,10 @@ pub struct PartitionFiles {
     pub partition: u64,
     /// The first partition key hash (token) in the partition's range.
     pub token: u64,
+    /// Whether the partition starts inside that token, which it then shares with the previous one. The manifest does
+    /// not say where, because that would reveal a key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_token: bool,
     /// The position in the partition's change log at which the backup chain starts. The chain contains the change
     /// records after this sequence number.
     pub after: SequenceNumber,

@@ -170,15 +170,19 @@ impl<O: ChainOwner> Compactor<'_, O> {
             return Ok(None);
         }
         let (mut items, mut parts) = (point.items(tokens.clone(), Bytes::new(), self.settings), Vec::new());
+        let mut previous_token = None;
         for (range, after) in starts {
             let (partition, token) = (range.partition, range.first_token);
+            // The first partition of a shared token gets all its items. Readers need only the order of the files.
+            let shares_token = previous_token.replace(range.last_token) == Some(token);
             let base_files = self.write_rows(point, range, &mut items).await?;
             // An empty segment keeps the resolved timestamp of those that expire.
             let listed = self.store.segments(&self.folder, partition, None).await?;
             if let Some(resolved_ms) = listed.iter().filter(|one| one.up_to <= after).map(|one| one.resolved_ms).max() {
                 self.write(point, self.folder.segment(partition, (after, after, resolved_ms)), Vec::new()).await?;
             }
-            parts.push(PartitionFiles { partition, token, after, copied_at: after, base_files, segments: Vec::new() });
+            let (copied_at, segments) = (after, Vec::new());
+            parts.push(PartitionFiles { partition, token, shares_token, after, copied_at, base_files, segments });
         }
         Ok(Some(parts))
     }

@@ -41,7 +41,11 @@ impl RestorePoint {
     /// empty key starts at the first item.
     pub fn items(&self, tokens: RangeInclusive<u64>, after: Bytes, settings: &Settings) -> ItemReader {
         let after = after.max(key_before(*tokens.start()));
-        let part = self.manifest.parts.iter().rposition(|part| key_before(part.token) <= after).unwrap_or(0);
+        let starts_before = |part: &PartitionFiles| match part.shares_token {
+            true => part.token < token_of(&after),
+            false => key_before(part.token) <= after,
+        };
+        let part = self.manifest.parts.iter().rposition(starts_before).unwrap_or(0);
         let chains = [(self.clone(), FoldMode::At(self.at_ms))];
         ItemReader {
             point: self.clone(),
@@ -161,7 +165,7 @@ impl ItemReader {
         let rows = if found.is_some() { found } else { self.point.rows(part, number).await? };
         self.rows = rows.into_iter().flatten().filter(|row| row.key > self.after).collect();
         (self.part, self.next_file) =
-            if number + 1 < part.base_files.len() { (self.part, Some(number + 1)) } else { (self.part + 1, Some(0)) };
+            if number + 1 < part.base_files.len() { (self.part, Some(number + 1)) } else { (self.part + 1, None) };
         Ok(())
     }
 }

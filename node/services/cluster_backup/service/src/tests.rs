@@ -58,6 +58,7 @@ impl Fixture {
         let part = PartitionFiles {
             partition: 1,
             token: 0,
+            shares_token: false,
             after: Default::default(),
             copied_at: Default::default(),
             base_files: vec![base_file],

@@ -3,6 +3,8 @@
 use crate::scenarios::{Scenario, archive};
 
 scenarios! {
+    /// A partition key is split by sort key before its backup chain starts, and splits and merges afterwards.
+    RESTORE_OF_SPLIT_KEY = "restore-of-split-key", archive::sort_keys::restores;
     /// The object store fails for half a minute during each upload of a backup: the base snapshot, the change segments,
     /// and each manifest.
     FAILING_STORE = "failing-store", archive::failing_store;

@@ -65,7 +65,7 @@ async fn split_while_listing(ctx: &ScenarioContext, stream: &Json, token: Token)
 }
 
 /// Reads the shards in the order of the listing, and returns each item's values.
-async fn values(ctx: &ScenarioContext, stream: &Json) -> Vec<Vec<Json>> {
+pub(in crate::scenarios) async fn values(ctx: &ScenarioContext, stream: &Json) -> Vec<Vec<Json>> {
     let mut by_key: BTreeMap<String, Vec<Json>> = BTreeMap::new();
     for shard in shards(ctx, stream, json!({})).await {
         let start = iterator(ctx, stream, "TRIM_HORIZON", json!({"ShardId": shard["ShardId"]})).await;

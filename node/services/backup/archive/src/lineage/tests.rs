@@ -20,6 +20,7 @@ fn manifest() -> Manifest {
     let part = |(partition, token)| PartitionFiles {
         partition,
         token,
+        shares_token: false,
         after: SequenceNumber(0),
         copied_at: SequenceNumber(0),
         base_files: Vec::new(),

@@ -1,7 +1,7 @@
 //! Compacts backup chains, and compares what they can restore with a model of the table.
 
 use super::*;
-use crate::testing::{END_MS, new_store, read_all, store_chain, table_at};
+use crate::testing::{END_MS, new_store, read_all, store_chain, store_chain_with_split_keys, table_at};
 use stator_archive::{BackupLabel, ItemChange, encode_changes};
 use stator_catalog::archive::{BackupKind, DAY_MS};
 use std::{
@@ -94,6 +94,23 @@ async fn compaction_keeps_every_needed_time_across_splits_and_merges_and_deletes
         assert_eq!(owner.store.list(&folder.data()).await.unwrap().len(), point.manifest.files().count() + 3);
         assert_eq!(owner.store.list(&folder.manifests()).await.unwrap().len(), 2);
         assert!(matches!(restore(&owner.store, &folder.manifest(None), 50).await, Err(ArchiveError::Lost(_))));
+    }
+}
+
+#[tokio::test]
+async fn compaction_keeps_every_needed_time_of_a_key_that_is_split_by_sort_key() {
+    for step_ms in [11, 23, 47] {
+        let (store, settings) = (new_store(), Settings { file_bytes: 100, ..Settings::default() });
+        let (manifest, owner) = (store_chain_with_split_keys(&store, 0).await, Owner::new(&store));
+        let (folder, key) = (manifest.folder(), manifest.folder().manifest(None));
+        store.write_manifest(&key, &manifest).await.unwrap();
+        for from_ms in (0..END_MS).step_by(step_ms).chain([END_MS]) {
+            owner.compactor(&manifest, &settings).run(0, from_ms, from_ms).await.unwrap();
+            check_times_since(&store, &folder, from_ms).await;
+        }
+        let point = store.at(store.manifest(&key).await.unwrap(), END_MS).await.unwrap();
+        let parts = Vec::from_iter(point.manifest.parts.iter().map(|part| (part.token, part.shares_token)));
+        assert_eq!(parts, [(0, false), (3, false), (4, true)]);
     }
 }
 

@@ -24,6 +24,36 @@ async fn reader_returns_each_item_once_and_reads_each_file_once_across_splits_an
 }
 
 #[tokio::test]
+async fn key_that_is_split_by_sort_key_is_read_at_every_time_and_resumes_after_any_key() {
+    for first_period in [0, 2] {
+        let store = new_store();
+        let manifest = store_chain_with_split_keys(&store, first_period).await;
+        for at_ms in (manifest.from_ms..=END_MS).step_by(9) {
+            let point = store.at(manifest.clone(), at_ms).await.unwrap();
+            for after in (0..2 * TOKENS).map(key).chain([Bytes::new()]) {
+                for (first, last) in [(0, u64::MAX), (2, 2)] {
+                    let mut expected = table_at(at_ms);
+                    expected.retain(|key, _| *key > after && (first..=last).contains(&token_of(key)));
+                    let mut reader = point.items(first..=last, after.clone(), &Settings::default());
+                    assert_eq!(read_all(&mut reader, last).await, Vec::from_iter(expected), "{at_ms} ms, {after:?}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn loss_of_an_end_marker_inside_a_token_makes_later_times_unrestorable() {
+    let store = new_store();
+    let manifest = store_chain_with_split_keys(&store, 0).await;
+    for marker in store.list(&manifest.folder().log_end_prefix()).await.unwrap() {
+        store.objects.delete(&marker.key).await.unwrap();
+        assert!(store.at(manifest.clone(), END_MS).await.is_err(), "{}", marker.key);
+        store.objects.put(&marker.key, Bytes::new()).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn partition_count_follows_splits_and_merges() {
     let store = new_store();
     let manifest = store_chain(&store, 0).await;

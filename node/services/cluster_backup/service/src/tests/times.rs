@@ -39,6 +39,7 @@ impl Bank {
         let part = PartitionFiles {
             partition: 1,
             token: 0,
+            shares_token: false,
             after: Default::default(),
             copied_at: Default::default(),
             base_files: Vec::new(),

@@ -206,6 +206,7 @@ impl Chains {
         let parts = cursors.into_iter().map(|(partition, cursor)| PartitionFiles {
             partition: partition.id.0,
             token: partition.span.first.token().0,
+            shares_token: !partition.span.first.is_token_start(),
             after: cursor.after,
             copied_at: cursor.snapshot_consistent_at().unwrap_or(cursor.log.up_to),
             base_files: cursor.files.iter().map(File::from).collect(),
