@@ -328,3 +328,13 @@ tests:
         eval_time: 32m
         exp_samples:
           - {labels: '{alertname="StatorHotKey", severity="ticket"}', value: 1}
+
+  - name: a large partition cannot split
+    interval: 1m
+    input_series:
+      - {series: 'stator_balance_oversized_partitions{job="stator", cluster="c", instance="1"}', values: 1x35}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 32m
+        exp_samples:
+          - {labels: '{alertname="StatorPartitionTooLarge", severity="ticket"}', value: 1}

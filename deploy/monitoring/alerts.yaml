@@ -210,3 +210,14 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} has a hot partition key; run stator insights to find it"
           runbook: docs/operations/runbook.md#statorhotkey
+
+      # Only the catalog's leader reports this, as above.
+      - alert: StatorPartitionTooLarge
+        expr: |
+          max by (cluster) (max_over_time(stator_balance_oversized_partitions[5m])) > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has a large partition that cannot split; run stator status"
+          runbook: docs/operations/runbook.md#statorpartitiontoolarge
