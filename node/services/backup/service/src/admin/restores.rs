@@ -54,6 +54,9 @@ impl Backups {
                 _ => restore_point,
             };
             return match catalog.archive.restore(existing.id) {
+                _ if existing.status == TableStatus::Deleting => Err(Status::already_exists(format!(
+                    "table {target} is still being deleted: try again when `stator tables list` no longer shows it"
+                ))),
                 Some(running)
                     if matches_request(running, table, (&restore_point, chain), request.archive.as_deref()) =>
                 {
