@@ -45,12 +45,11 @@ fn check(replica: &Replica) -> Option<bool> {
             *state = State { term: raft.vote.term, since: now, ..State::default() };
         }
         state.probed_at.retain(|_, at| is_recent(*at));
-        let responds = |id: &&u64| {
-            **id == replica.id.0
-                || state.probed_at.contains_key(id)
-                || raft.followers().any(|other| other.id == **id && other.acknowledged_at.is_some_and(is_recent))
-        };
-        let has_quorum = raft.voter_sets().iter().all(|set| 2 * set.iter().filter(responds).count() > set.len());
+        let has_quorum = raft.is_quorum(|id| {
+            id == replica.id.0
+                || state.probed_at.contains_key(&id)
+                || raft.followers().any(|other| other.id == id && other.acknowledged_at.is_some_and(is_recent))
+        });
         state.has_failed = !has_quorum && !is_recent(state.since) && !stator_mutants::is(Mutant::SkipCheckQuorum);
         Some(!state.has_failed)
     })?

@@ -1,4 +1,4 @@
-//! Bounds the staleness of eventually consistent reads on a leader and on a quiescent follower.
+//! Bounds the staleness of eventually consistent reads on a leader and on a follower.
 //!
 //! An isolated leader does not learn that the other replicas have elected a new one. It therefore serves eventually
 //! consistent reads only if a majority has confirmed it within `Settings::isolation_timeout`, the same bound that
@@ -7,17 +7,26 @@
 //!
 //! A quiescent follower receives no heartbeats, so it cannot distinguish an idle leader from an unreachable one. It
 //! polls its leader when a read requires it, and the read waits for the response.
+//!
+//! Contact with the leader shows that no other has been elected only if the two are a majority, as among three voters.
+//! Otherwise the follower also polls the terms of the other voters.
 
-use crate::{ConsensusError, Group, leader_search, quiescence, replica::Replica, wire::Response};
+use crate::{
+    ConsensusError, Group, leader_search, quiescence,
+    replica::Replica,
+    wire::{RequestBody, Response},
+};
 use futures::{StreamExt, future::ready, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 #[derive(Default)]
 pub(crate) struct Confirmation {
     /// The send time of this replica's last successful check that it is still in contact with its Raft group, on the
     /// node's monotonic clock. For this check, a leader asks a majority, and a follower asks its leader.
     polled_at: Mutex<Option<Duration>>,
+    /// The send time of the last poll in which a majority had no later term than this follower.
+    term_polled_at: Mutex<Option<Duration>>,
     /// Lock held while the replica checks its contact with the group, so that concurrent reads share one check.
     polling: tokio::sync::Mutex<()>,
 }
@@ -30,8 +39,20 @@ pub(crate) fn is_recent(replica: &Replica) -> bool {
     is_acknowledged == Some(true) || replica.confirmation.polled_at.lock().is_some_and(is_recent)
 }
 
-/// Returns whether this follower has had contact with its leader recently enough to serve eventually consistent reads.
-pub(crate) fn has_recent_leader_contact(replica: &Replica) -> bool {
+/// Returns whether this follower has had contact with its group recently enough to serve eventually consistent reads.
+pub(crate) fn follower_is_recent(replica: &Replica) -> bool {
+    has_recent_leader_contact(replica) && has_recent_term(replica)
+}
+
+/// Returns whether this follower knows that no later leader had been elected a short time ago, given that it is in
+/// contact with its own.
+fn has_recent_term(replica: &Replica) -> bool {
+    let is_recent = |at: Duration| replica.node.now() <= at + replica.node.settings.isolation_timeout();
+    replica.read(|raft| raft.is_quorum(|id| id == replica.id.0 || id == raft.vote.candidate)) == Some(true)
+        || replica.confirmation.term_polled_at.lock().is_some_and(is_recent)
+}
+
+fn has_recent_leader_contact(replica: &Replica) -> bool {
     let (now, bound) = (replica.node.now(), replica.node.settings.isolation_timeout());
     let is_recent = |at: Duration| now <= at + bound;
     let last_seen_at = replica.catch_up.lock().last_seen_at();
@@ -43,15 +64,19 @@ impl Group {
     /// Confirms that this replica is still in contact with its group.
     ///
     /// A leader asks a majority whether it is still the leader, and wakes a quiescent group only if no majority agrees.
-    /// A quiescent follower asks its leader whether the follower's log is complete. Any other follower fails
-    /// immediately. After a success, [`Group::is_isolated`] returns `false` for several seconds.
+    /// A quiescent follower asks its leader whether the follower's log is complete. Any other follower without contact
+    /// with its leader fails immediately. After a success, [`Group::is_isolated`] returns `false` for several seconds.
     pub async fn confirm_leadership(&self, deadline: Duration) -> Result<(), ConsensusError> {
         let (replica, environment) = (&self.0, &self.0.node.environment);
         let leads = replica.leadership.borrow().leads;
         if !leads {
             // Use a short timeout, so that the read still has time to try another node.
             let deadline = deadline.min(Duration::from_millis(2 * replica.node.settings.heartbeat_ms));
-            return match environment.timeout(deadline, poll_quiescent_leader(replica)).await {
+            let poll = async {
+                let _polling = replica.confirmation.polling.lock().await;
+                poll_quiescent_leader(replica).await && poll_terms(replica).await
+            };
+            return match environment.timeout(deadline, poll).await {
                 Some(true) => Ok(()),
                 Some(false) => {
                     Err(ConsensusError::Refused("no leader confirmed that this replica is up to date".to_owned()))
@@ -81,7 +106,6 @@ impl Group {
 /// Returns whether the leader is quiescent and its log ends at this follower's last applied entry. An active leader's
 /// response does not count, because it may be committing entries that never reach this follower.
 async fn poll_quiescent_leader(replica: &Replica) -> bool {
-    let _polling = replica.confirmation.polling.lock().await;
     if has_recent_leader_contact(replica) {
         return true;
     }
@@ -96,6 +120,30 @@ async fn poll_quiescent_leader(replica: &Replica) -> bool {
         *replica.confirmation.polled_at.lock() = Some(sent_at);
     }
     is_confirmed
+}
+
+/// Returns whether a majority has no later term than this follower.
+async fn poll_terms(replica: &Replica) -> bool {
+    if has_recent_term(replica) {
+        return true;
+    }
+    let Some((vote, voters)) = replica.read(|raft| (raft.vote, raft.members().voters)) else { return false };
+    let (node, sent_at) = (&replica.node, replica.node.now());
+    let ask = |voter| async move {
+        (voter, node.request(voter, vote, RequestBody::Term, node.settings.message_timeout()).await)
+    };
+    let mut answers: FuturesUnordered<_> = voters.into_iter().filter(|(id, _)| *id != replica.id).map(ask).collect();
+    let mut agreed = BTreeSet::from([replica.id.0]);
+    while let Some(((voter, _), answer)) = answers.next().await {
+        if matches!(answer, Ok(Response::Term(term)) if term <= vote.term) {
+            agreed.insert(voter.0);
+        }
+        if replica.read(|raft| raft.is_quorum(|id| agreed.contains(&id))) == Some(true) {
+            *replica.confirmation.term_polled_at.lock() = Some(sent_at);
+            return true;
+        }
+    }
+    false
 }
 
 /// Resends the quiesce request to the followers and returns whether a majority agreed. A follower agrees only if it has

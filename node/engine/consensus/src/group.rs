@@ -261,7 +261,7 @@ impl Group {
     /// stale.
     ///
     /// - A follower has received nothing from its leader. It still reports that leader, because it keeps its term until
-    ///   a majority would vote for it.
+    ///   a majority would vote for it. Or the two are no majority, and it has not polled the other voters.
     /// - A leader has not been confirmed by a majority.
     ///
     /// Both are normal in a quiescent group, which sends no heartbeats. Call [`Group::confirm_leadership`] in that
@@ -271,7 +271,7 @@ impl Group {
         if replica.leadership.borrow().leads {
             return !confirmation::is_recent(replica);
         }
-        !confirmation::has_recent_leader_contact(replica)
+        !confirmation::follower_is_recent(replica)
     }
 
     /// Returns whether this replica has applied every entry that was committed shortly before its last contact with the

@@ -93,6 +93,7 @@ async fn answer_running(
         }
         RequestBody::Quiesce { last } => Ok(quiescence::quiesce(replica, vote, last)),
         RequestBody::Inquire { last } => Ok(leader_search::answer(replica, vote, last).ok_or(STOPPED)?),
+        RequestBody::Term => Ok(Response::Term(instance.read(|raft| raft.vote.term))),
     }
 }
 

@@ -60,6 +60,8 @@ pub(crate) enum RequestBody {
     Inquire {
         last: LogPosition,
     },
+    /// Asks for the receiver's term, to learn that it has not taken part in a later election.
+    Term,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -85,6 +87,7 @@ pub(crate) enum Response {
     /// The receiver has an incomplete snapshot and needs a new one.
     NeedsSnapshot,
     NotLeading,
+    Term(u64),
 }
 
 /// One message of a snapshot transfer.

@@ -63,6 +63,11 @@ impl<'a> View<'a> {
         self.metrics.membership_config.get_joint_config()
     }
 
+    /// Returns whether the replicas that are `included` form a majority of each set of voters.
+    pub(crate) fn is_quorum(self, included: impl Fn(u64) -> bool) -> bool {
+        self.voter_sets().iter().all(|set| 2 * set.iter().filter(|id| included(**id)).count() > set.len())
+    }
+
     pub(crate) fn is_voter(self, id: u64) -> bool {
         self.voter_sets().iter().any(|set| set.contains(&id))
     }

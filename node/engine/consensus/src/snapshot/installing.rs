@@ -31,6 +31,7 @@ pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> R
             Ok(if previous.is_some() { Response::Conflict { hint: Some(Vec::new()) } } else { Response::NeedsSnapshot })
         }
         (RequestBody::Inquire { .. }, _) => Ok(Response::NotLeading),
+        (RequestBody::Term, _) => Ok(Response::Term(own.term)),
         (RequestBody::Vote { last, .. } | RequestBody::PreVote { last }, Some((_, PurgeMark::Installing(end))))
             if !stator_mutants::is(Mutant::NoVoteWhileInstalling) =>
         {

@@ -33,6 +33,7 @@ pub enum Kind {
     Transfer,
     Quiesce,
     Inquire,
+    Term,
     Offer,
     Chunk,
     /// Log entries sent between the chunks of a snapshot.
@@ -70,6 +71,7 @@ impl RecordedRequest {
             Message::Raft(RequestBody::Transfer { .. }) => Kind::Transfer,
             Message::Raft(RequestBody::Quiesce { .. }) => Kind::Quiesce,
             Message::Raft(RequestBody::Inquire { .. }) => Kind::Inquire,
+            Message::Raft(RequestBody::Term) => Kind::Term,
             Message::Snapshot(SnapshotBody::Offer { .. }) => Kind::Offer,
             Message::Snapshot(SnapshotBody::Chunk { .. }) => Kind::Chunk,
             Message::Snapshot(SnapshotBody::Entries { .. }) => Kind::SnapshotEntries,
@@ -145,6 +147,7 @@ fn accept(recorded: RecordedRequest, end: &mut Option<u64>) -> Bytes {
             RequestBody::Transfer { .. } => Response::Transferring,
             RequestBody::Quiesce { .. } => Response::Quiescent,
             RequestBody::Inquire { .. } => Response::NotLeading,
+            RequestBody::Term => Response::Term(recorded.vote.term),
         }),
         Message::Snapshot(body) => {
             match body {

@@ -141,6 +141,28 @@ fn follower_that_was_quiescent_for_long_counts_as_isolated_until_it_reaches_its_
 }
 
 #[test]
+fn follower_among_five_counts_as_isolated_unless_a_majority_has_its_term() {
+    for (act, confirms) in
+        [(Reaction::Accept, true), (respond(Response::Term(LEADER.term + 1)), false), (Reaction::Ignore, false)]
+    {
+        run(async {
+            let fixture = Fixture::follower_among(settings(), &[1, 2, 3, 4, 5], &[]).await;
+            let (group, leader) = (fixture.group(), fixture.peer(LEADER));
+            fixture.on(&[3], &[Kind::Term], act);
+            fixture.on(&[4, 5], &[Kind::Term], Reaction::Ignore);
+            for _ in 0..2 {
+                leader.heartbeat(LAST).await;
+                assert!(group.is_isolated(), "the leader may be in the same minority");
+                assert_eq!(group.confirm_leadership(DEADLINE).await.is_ok(), confirms);
+                assert_eq!(group.is_isolated(), !confirms);
+                pause(5 * NO_VOTE_MS).await;
+            }
+            assert_eq!(leader.ask(RequestBody::Term).await, Some(Response::Term(LEADER.term)));
+        });
+    }
+}
+
+#[test]
 fn follower_votes_only_after_leader_timeout_or_for_a_leadership_transfer() {
     run(async {
         let fixture = Fixture::follower(settings()).await;
