@@ -74,32 +74,29 @@ impl Manifest {
         starts
     }
 
-    /// Returns the retired partitions that precede those with a base snapshot.
-    pub fn expired_partitions(&self, ends: &[LogEnd]) -> BTreeSet<u64> {
-        let (parts, mut expired) = (BTreeSet::from_iter(self.parts.iter().map(|part| part.partition)), BTreeSet::new());
+    /// Adds the predecessors of the partitions that have a base snapshot to [`Manifest::expired`].
+    pub fn record_expired(&mut self, ends: &[LogEnd]) {
+        let parts = BTreeSet::from_iter(self.parts.iter().map(|part| part.partition));
         for (successors, sources) in resizes(ends).into_iter().rev() {
-            if successors.iter().any(|next| parts.contains(&next.partition) || expired.contains(&next.partition)) {
-                expired.extend(sources.iter().map(|end| end.partition));
+            if successors.iter().any(|next| parts.contains(&next.partition) || self.expired.contains(&next.partition)) {
+                self.expired.extend(sources.iter().map(|end| end.partition));
             }
         }
-        expired
     }
 
     /// Returns those of the chain's data files `keys` that no time since `from_ms` needs and that are not `pinned` by a
-    /// backup, in the order in which they may be deleted.
+    /// backup.
     pub fn unused_files(&self, keys: &[String], pinned: &BTreeSet<String>) -> Vec<String> {
         let (folder, mut unused) = (self.folder(), Vec::new());
         let (data, end_prefix) = (folder.data(), folder.log_end_prefix());
-        let mut ends: Vec<_> = keys.iter().filter_map(|key| LogEnd::parse(key.strip_prefix(&end_prefix)?)).collect();
-        let (expired, used) = (self.expired_partitions(&ends), BTreeSet::from_iter(self.files().map(|(key, _)| key)));
-        let (mut logs, mut remaining) = (BTreeMap::<u64, Vec<Segment>>::new(), BTreeSet::new());
+        let used = BTreeSet::from_iter(self.files().map(|(key, _)| key));
+        let mut logs = BTreeMap::<u64, Vec<Segment>>::new();
         for key in keys {
+            let end = key.strip_prefix(&end_prefix).and_then(LogEnd::parse);
+            unused.extend(end.filter(|end| self.expired.contains(&end.partition)).map(|_| key.clone()));
             let path = key.strip_prefix(&data).and_then(|path| path.split_once('/'));
             let Some((Ok(partition), name)) = path.map(|(id, name)| (id.parse::<u64>(), name)) else { continue };
-            if pinned.contains(key) {
-                remaining.insert(partition);
-            }
-            if expired.contains(&partition) || name.starts_with("copy-") && !used.contains(key) {
+            if self.expired.contains(&partition) || name.starts_with("copy-") && !used.contains(key) {
                 unused.push(key.clone());
             } else if let Some(segment) = name.strip_prefix("log-").and_then(|name| Segment::parse(name, 0)) {
                 logs.entry(partition).or_default().push(segment);
@@ -112,14 +109,6 @@ impl Manifest {
                 .extend(covered.iter().map(|segment| folder.segment(partition, segment.span()) + &segment.file.sha256));
         }
         unused.retain(|key| !pinned.contains(key));
-        // Readers recognise an expired partition's files by the markers that lead from it to a base snapshot.
-        ends.sort_by_key(|end| end.partition);
-        for end in ends.iter().filter(|end| expired.contains(&end.partition)) {
-            match remaining.contains(&end.partition) {
-                true => remaining.extend(end.successors.iter().map(|range| range.partition)),
-                false => unused.push(format!("{end_prefix}{}", end.name())),
-            }
-        }
         unused
     }
 }

@@ -9,7 +9,7 @@ use stator_catalog::{
 };
 use stator_changelog::SequenceNumber;
 use stator_mutants::{Mutant, is};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The version of a manifest without successors.
 const FIRST_VERSION: u64 = 1;
@@ -42,6 +42,10 @@ pub struct Manifest {
     /// The number of the base manifest from which `from_ms` and `parts` come, or 0 if the chain has none.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
+    /// The retired partitions that precede those of `parts`. A copy of the archive may still have their files, but not
+    /// the end markers that lead from them to `parts`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub expired: BTreeSet<u64>,
 }
 
 fn is_zero(number: &u64) -> bool {

@@ -241,6 +241,7 @@ impl<O: ChainOwner> Compactor<'_, O> {
         if !is_changed && manifest.unused_files(&keys, &files::pinned(self.store, &self.folder).await?).is_empty() {
             return Ok(());
         }
+        manifest.record_expired(&self.store.log_ends(&self.folder).await?);
         // Check the manifest as a reader will see it. With this generation, no stored base replaces it.
         let mut restorable = Manifest { generation: u64::MAX, ..manifest.clone() };
         let coverage = self.store.select_segments(&mut restorable, manifest.from_ms).await?;
@@ -266,7 +267,7 @@ impl<O: ChainOwner> Compactor<'_, O> {
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ArchiveError> {
-        // Markers and manifests must go in their order, so only the files in partitions' folders go concurrently.
+        // Manifests must go in their order, so only the files in partitions' folders go concurrently.
         let is_data = |key: &String| key.strip_prefix(&self.folder.data()).is_some_and(|path| path.contains('/'));
         let mut batches = Vec::new();
         for alike in keys.chunk_by(|one, next| is_data(one) && is_data(next)) {

@@ -197,7 +197,7 @@ impl Store {
         {
             // A successor stores its first segment after the markers of its predecessors. So if no marker leads to a
             // partition's files, one is lost, unless it was written during these listings.
-            let mut unreachable = &self.partitions_in(&folder).await? - &manifest.expired_partitions(&ends);
+            let mut unreachable = &self.partitions_in(&folder).await? - &manifest.expired;
             manifest.logs().for_each(|(range, _)| _ = unreachable.remove(&range.partition));
             if !unreachable.is_empty() && self.log_ends(&folder).await? == ends {
                 *gap = unreachable.first().copied();

@@ -73,6 +73,7 @@ impl Fixture {
             backup: None,
             sizes: Default::default(),
             generation: 0,
+            expired: Default::default(),
             parts: vec![part],
             successors: Vec::new(),
         };

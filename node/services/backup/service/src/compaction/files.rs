@@ -21,9 +21,9 @@ pub(crate) async fn update_base(store: &Store, manifest: &mut Manifest) -> Resul
     let mut generation = latest_generation(store, &folder).await?;
     while generation > manifest.generation {
         match store.stored_manifest(&folder.base_manifest(generation)).await {
-            Ok(Manifest { from_ms, parts, sizes, .. }) => {
+            Ok(Manifest { from_ms, parts, sizes, expired, .. }) => {
                 (manifest.from_ms, manifest.parts, manifest.successors) = (from_ms, parts, Vec::new());
-                (manifest.sizes, manifest.generation) = (sizes, generation);
+                (manifest.sizes, manifest.generation, manifest.expired) = (sizes, generation, expired);
                 return Ok(true);
             }
             // The next compaction may have deleted it.

@@ -5,6 +5,7 @@ use crate::testing::{END_MS, new_store, read_all, store_chain, store_chain_with_
 use stator_archive::{BackupLabel, ItemChange, encode_changes};
 use stator_catalog::archive::{BackupKind, DAY_MS};
 use std::{
+    collections::BTreeSet,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
@@ -95,6 +96,23 @@ async fn compaction_keeps_every_needed_time_across_splits_and_merges_and_deletes
         assert_eq!(owner.store.list(&folder.manifests()).await.unwrap().len(), 2);
         assert!(matches!(restore(&owner.store, &folder.manifest(None), 50).await, Err(ArchiveError::Lost(_))));
     }
+}
+
+#[tokio::test]
+async fn copy_with_files_of_expired_partitions_but_not_their_end_markers_has_no_gap_and_deletes_them() {
+    let ((owner, manifest), settings) = (stored_chain().await, Settings::default());
+    let (store, folder) = (&owner.store, manifest.folder());
+    let retired = BTreeSet::from_iter(store.log_ends(&folder).await.unwrap().iter().map(|end| end.partition));
+    let mut stale = Vec::from_iter(retired.iter().map(|partition| format!("{}{partition}/log-stale", folder.data())));
+    stale.sort();
+    for from_ms in [END_MS / 2, END_MS] {
+        owner.compactor(&manifest, &settings).run(0, from_ms, from_ms).await.unwrap();
+    }
+    for key in &stale {
+        store.objects.put(key, Bytes::from_static(b"old")).await.unwrap();
+    }
+    check_times_since(store, &folder, END_MS).await;
+    assert_eq!(unused_files(store, &folder, false).await.unwrap(), stale);
 }
 
 #[tokio::test]

@@ -56,6 +56,7 @@ impl Bank {
             successors: Vec::new(),
             sizes: Default::default(),
             generation: 0,
+            expired: Default::default(),
         };
         put(&self.store, &folder.manifest(None), manifest.encode()).await;
         folder.manifest(None)

@@ -171,7 +171,7 @@ impl Chains {
     async fn write_manifest(&self, chain: &Chain, catalog: &Catalog) -> Result<u64, ArchiveError> {
         let archive = &self.0.archive;
         let table = catalog.table_by_id(chain.table).ok_or(Refusal::NoSuchTable)?;
-        let (parts, from_ms, generation) = self.base_snapshot(chain).await?;
+        let BaseSnapshot { parts, from_ms, generation, expired } = self.base_snapshot(chain).await?;
         let manifest = Manifest {
             table: TableDescription { tags: BTreeMap::new(), ..TableDescription::clone(table) },
             chain: chain.id,
@@ -183,6 +183,7 @@ impl Chains {
             successors: Vec::new(),
             sizes: measure(archive, table).await,
             generation,
+            expired,
         };
         archive.check_chain_writable(chain).await?;
         let written = archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await;
@@ -190,9 +191,9 @@ impl Chains {
         Ok(table.version)
     }
 
-    /// Waits for the backup chain's base snapshot and returns its files, its earliest time and its generation. All
-    /// come from one manifest, because a compaction may have changed them since `chain` was read.
-    async fn base_snapshot(&self, chain: &Chain) -> Result<(Vec<PartitionFiles>, u64, u64), ArchiveError> {
+    /// Waits for the backup chain's base snapshot. All fields come from one manifest, because a compaction may have
+    /// changed them since `chain` was read.
+    async fn base_snapshot(&self, chain: &Chain) -> Result<BaseSnapshot, ArchiveError> {
         let archive = &self.0.archive;
         let (catalog, cursors) = archive.wait_until_archived((chain.table, chain.id), chain.from_ms).await?;
         let current = catalog.archive.chain(chain.table, chain.id).filter(|current| current.is_active());
@@ -201,7 +202,8 @@ impl Chains {
         if current.has_base_snapshot() && !is(Mutant::RewriteManifestFromSuccessors) {
             archive.check_chain_writable(chain).await?;
             let stored = archive.store.manifest(&Folder::from(chain).manifest(None)).await?;
-            return Ok((stored.parts, stored.from_ms, stored.generation));
+            let Manifest { parts, from_ms, generation, expired, .. } = stored;
+            return Ok(BaseSnapshot { parts, from_ms, generation, expired });
         }
         let parts = cursors.into_iter().map(|(partition, cursor)| PartitionFiles {
             partition: partition.id.0,
@@ -212,8 +214,16 @@ impl Chains {
             base_files: cursor.files.iter().map(File::from).collect(),
             segments: Vec::new(),
         });
-        Ok((parts.collect(), chain.from_ms, 0))
+        Ok(BaseSnapshot { parts: parts.collect(), from_ms: chain.from_ms, generation: 0, expired: BTreeSet::new() })
     }
+}
+
+/// The fields of a [`Manifest`] that a compaction changes.
+struct BaseSnapshot {
+    parts: Vec<PartitionFiles>,
+    from_ms: u64,
+    generation: u64,
+    expired: BTreeSet<u64>,
 }
 
 impl Job for Chains {
