@@ -50,12 +50,18 @@ fn current_chains(catalog: &Catalog) -> Vec<TableChain> {
     current.map(|chain| (chain.table, chain.id)).collect()
 }
 
-/// Returns the time that a partition's files reach, and whether it is idle: it has no later change, and no prepared
-/// transaction. Returns `None` if the partition does not continue the chain.
-fn progress(log: &ArchiveLog, chain: ChainId) -> Option<(u64, bool)> {
-    let stored = log.status.chains.get(&chain).filter(|_| log.successors.is_empty())?.log;
-    let is_idle = stored.up_to >= log.last_change && stored.latest_ms <= stored.resolved_ms && !log.has_intents;
-    Some((stored.resolved_ms, is_idle))
+/// Returns the time that the files of all partitions reach, and whether the table is idle: it has no later change, and
+/// no prepared transaction. The time is 0 if a partition does not continue the chain.
+fn progress(logs: &[ArchiveLog], chain: ChainId) -> (u64, bool) {
+    let stored =
+        |log: &ArchiveLog| log.status.chains.get(&chain).filter(|_| log.successors.is_empty()).map(|it| it.log);
+    let files_ms = logs.iter().map(|log| stored(log).map_or(0, |stored| stored.resolved_ms)).fold(u64::MAX, u64::min);
+    // A restore ends where the slowest partition's files do, so a later change of another counts although it is stored.
+    let is_idle = |log: &ArchiveLog| {
+        stored(log).is_some_and(|stored| stored.up_to >= log.last_change && stored.latest_ms <= files_ms)
+            && !log.has_intents
+    };
+    (files_ms, logs.iter().all(is_idle))
 }
 
 /// Returns `None` unless a majority of each partition has applied its whole log, and ends at the same index. No later
@@ -195,9 +201,8 @@ impl Writer {
     }
 
     async fn step(&self, id: TableChain, at_ms: u64, positions: Option<Positions>) -> Result<Step, ArchiveError> {
-        let logs = self.archive.ask_all(id.0, &DescribeArchiveLog).await?;
-        let partitions = logs.iter().map(|log| progress(log, id.1).unwrap_or((0, false)));
-        let (files_ms, is_idle) = partitions.fold((u64::MAX, true), |all, one| (all.0.min(one.0), all.1 && one.1));
+        let logs = Vec::from_iter(self.archive.ask_all(id.0, &DescribeArchiveLog).await?.into_iter().map(|log| *log));
+        let (files_ms, is_idle) = progress(&logs, id.1);
         if let Some(positions) = positions.filter(|_| is_idle) {
             return Ok(Step::Idle(Idle { positions, files_ms }));
         }
@@ -224,13 +229,14 @@ mod tests {
     use stator_commands::archive::{BaseSnapshotProgress, ChainCursor, LogProgress};
 
     #[test]
-    fn partition_is_idle_only_without_unarchived_changes_and_intents() {
+    fn table_is_idle_only_without_intents_and_without_changes_after_the_files_of_its_slowest_partition() {
         let (chain, mut idle) = (ChainId(1), ArchiveLog::default());
         let log = LogProgress { resolved_ms: 5, latest_ms: 5, ..LogProgress::default() };
         let base_snapshot = BaseSnapshotProgress::Done { read_at: log.up_to };
         idle.status.chains.insert(chain, ChainCursor { after: log.up_to, log, files: Vec::new(), base_snapshot });
-        assert_eq!((progress(&idle, chain), progress(&idle, ChainId(2))), (Some((5, true)), None));
-        let changes: [fn(&mut ArchiveLog); 3] = [
+        assert_eq!([chain, ChainId(2)].map(|chain| progress(&[idle.clone()], chain)), [(5, true), (0, false)]);
+        let changes: [fn(&mut ArchiveLog); 4] = [
+            |log| log.status.chains.values_mut().for_each(|it| (it.log.latest_ms, it.log.resolved_ms) = (6, 7)),
             |log| log.has_intents = true,
             |log| log.last_change.0 += 1,
             |log| log.status.chains.values_mut().for_each(|cursor| cursor.log.latest_ms += 1),
@@ -238,7 +244,7 @@ mod tests {
         for change in changes {
             let mut busy = idle.clone();
             change(&mut busy);
-            assert_eq!(progress(&busy, chain), Some((5, false)));
+            assert_eq!(progress(&[idle.clone(), busy], chain), (5, false));
         }
     }
 
