@@ -21,13 +21,19 @@ use stator_archive::{
 };
 use stator_changelog::SequenceNumber;
 use stator_environment::Priority;
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A range gets a new base snapshot once a change has been expired for the recovery period divided by this. For 35
 /// days, the table is then rewritten about once a week.
 const GRACE_DIVISOR: u64 = 7;
 /// A long compaction saves its progress this many times in an interval.
 const SAVES_PER_INTERVAL: u32 = 24;
+/// Each file is verified once in this many compaction intervals.
+const INTERVALS_PER_SCRUB: u32 = 7;
 const CONCURRENT_DELETIONS_MAX: usize = 32;
 
 /// The cluster that may change a backup chain.
@@ -41,6 +47,9 @@ pub(crate) trait ChainOwner: Sync {
 
     /// Waits for the chain's backups that are being created now. Fails if another compaction has got a generation.
     fn wait_for_backups(&self) -> impl Future<Output = Result<(), ArchiveError>> + Send;
+
+    /// Returns the keys of the manifests of the chain's available backups.
+    fn backups(&self) -> BTreeSet<String>;
 
     fn sizes(&self) -> impl Future<Output = Option<TableSizes>> + Send;
 }
@@ -62,7 +71,7 @@ impl<O: ChainOwner> Compactor<'_, O> {
         let (clock, interval) = (&self.store.environment.clock, self.settings.compaction_interval);
         let mut manifest = self.store.manifest(&self.folder.manifest(None)).await?;
         // Without the backups' manifests nothing can be deleted, so each attempt would only add files.
-        files::pinned(self.store, &self.folder).await?;
+        self.pinned().await?;
         let merged_ms = self.merge_segments(manifest.clone(), merged_ms).await?;
         let due_ms = needed_from_ms.saturating_sub(now_ms.saturating_sub(needed_from_ms) / GRACE_DIVISOR);
         let point = self.store.with_segments(manifest.clone(), needed_from_ms.max(manifest.from_ms)).await?;
@@ -96,7 +105,35 @@ impl<O: ChainOwner> Compactor<'_, O> {
 
     /// Deletes all files that the chain's backups do not need.
     pub async fn keep_only_backups(&self) -> Result<(), ArchiveError> {
-        self.delete(unused_files(self.store, &self.folder, true).await?).await
+        self.delete(files::unpinned_files(self.store, &self.folder, true, &self.pinned().await?).await?).await
+    }
+
+    /// Returns the keys of the files that the chain's backups need. Fails if the manifest of one is missing.
+    async fn pinned(&self) -> Result<BTreeSet<String>, ArchiveError> {
+        let available = self.owner.backups();
+        let pinned = files::pinned(self.store, &self.folder).await?;
+        // A backup may have been deleted meanwhile.
+        match (&available & &self.owner.backups()).difference(&pinned).next() {
+            Some(key) => Err(files::unknown_files(format_args!("the manifest {key} is missing"))),
+            None => Ok(pinned),
+        }
+    }
+
+    /// Checks the hashes of the files whose turn has come since `since_ms`. A chain lasts for ever, so damage would
+    /// otherwise show only when a restore needs the file.
+    pub async fn scrub(&self, since_ms: u64, now_ms: u64) -> Result<(), ArchiveError> {
+        let mut manifest = self.store.manifest(&self.folder.manifest(None)).await?;
+        self.store.add_segments(&mut manifest, self.until_ms).await?;
+        let period_ms = (self.settings.compaction_interval * INTERVALS_PER_SCRUB).as_millis().max(1) as u64;
+        let is_due = |(key, _): &(String, &File)| {
+            let offset_ms = xxh3_64(key.as_bytes()) % period_ms;
+            (since_ms + offset_ms) / period_ms != (now_ms + offset_ms) / period_ms
+        };
+        for (key, file) in Vec::from_iter(manifest.files().filter(is_due)) {
+            self.store.environment.throttle(file.bytes as usize, Priority::Normal).await;
+            self.store.unless_compacted(&manifest, self.store.verify_file(&key, file, None).await).await?;
+        }
+        Ok(())
     }
 
     /// Merges the small adjacent segments from the resolved timestamp `merged_ms` on. Returns the time that it reached.
@@ -238,7 +275,7 @@ impl<O: ChainOwner> Compactor<'_, O> {
     async fn save(&self, manifest: &mut Manifest, is_changed: bool) -> Result<(), ArchiveError> {
         // List before getting the generation. A later compaction's new files look unused, but cannot be listed then.
         let keys = files::keys(self.store, &self.folder.data()).await?;
-        if !is_changed && manifest.unused_files(&keys, &files::pinned(self.store, &self.folder).await?).is_empty() {
+        if !is_changed && manifest.unused_files(&keys, &self.pinned().await?).is_empty() {
             return Ok(());
         }
         manifest.record_expired(&self.store.log_ends(&self.folder).await?);
@@ -262,7 +299,7 @@ impl<O: ChainOwner> Compactor<'_, O> {
         self.owner.wait_for_backups().await?;
         let mut unused = files::keys(self.store, &self.folder.base_manifest_prefix()).await?;
         unused.retain(|other| *other < key);
-        unused.extend(manifest.unused_files(&keys, &files::pinned(self.store, &self.folder).await?));
+        unused.extend(manifest.unused_files(&keys, &self.pinned().await?));
         self.delete(unused).await
     }
 

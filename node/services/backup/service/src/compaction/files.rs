@@ -2,7 +2,7 @@
 
 use crate::{ArchiveError, Store};
 use stator_archive::{Folder, Manifest, layout::is_base_manifest};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt::Display};
 
 pub(super) async fn keys(store: &Store, prefix: &str) -> Result<Vec<String>, ArchiveError> {
     Ok(store.list(prefix).await?.into_iter().map(|object| object.key).collect())
@@ -55,17 +55,15 @@ impl Store {
     }
 }
 
-/// Returns the keys of the files that the manifests of the chain's backups list, whichever cluster has written them.
+/// Returns the keys of the manifests of the chain's backups and of their files, whichever cluster has written them.
 pub(super) async fn pinned(store: &Store, folder: &Folder) -> Result<BTreeSet<String>, ArchiveError> {
     let (prefix, mut pinned) = (folder.manifests() + "backup-", BTreeSet::new());
     for key in keys(store, &prefix).await? {
         match store.stored_manifest(&key).await {
-            Ok(manifest) => pinned.extend(manifest.files().map(|(key, _)| key)),
-            // Do not report this as damage to the chain, whose own files may be intact.
+            Ok(manifest) => pinned.extend(manifest.files().map(|(key, _)| key).chain([key])),
             Err(error) if error.is_permanent() => {
                 if keys(store, &prefix).await?.contains(&key) {
-                    let advice = "No expired file of its table is deleted until you delete that backup";
-                    return Err(ArchiveError::Lost(format!("{error}. {advice}")));
+                    return Err(unknown_files(error));
                 }
             }
             Err(error) => return Err(error),
@@ -74,9 +72,25 @@ pub(super) async fn pinned(store: &Store, folder: &Folder) -> Result<BTreeSet<St
     Ok(pinned)
 }
 
+/// The error for a backup whose manifest cannot be read. It is not damage to the chain, whose own files may be intact.
+pub(super) fn unknown_files(cause: impl Display) -> ArchiveError {
+    let advice = "No expired file of its table is deleted until you put it back from a copy, or delete that backup";
+    ArchiveError::Lost(format!("{cause}. {advice}"))
+}
+
 /// Returns the keys of a backup chain's files that nothing needs, in the order in which they may be deleted. If the
 /// chain `is_expired`, only its backups need any. Otherwise no compaction may be running in `store`.
 pub async fn unused_files(store: &Store, folder: &Folder, is_expired: bool) -> Result<Vec<String>, ArchiveError> {
+    unpinned_files(store, folder, is_expired, &pinned(store, folder).await?).await
+}
+
+/// Like [`unused_files`], given the keys that backups need.
+pub(super) async fn unpinned_files(
+    store: &Store,
+    folder: &Folder,
+    is_expired: bool,
+    pinned: &BTreeSet<String>,
+) -> Result<Vec<String>, ArchiveError> {
     let (chain_key, mut unused) = (folder.manifest(None), keys(store, &folder.manifests()).await?);
     unused.retain(|key| is_base_manifest(key) || is_expired && *key == chain_key);
     // `chain.json` sorts last, and must go before the base manifests that keep it readable.
@@ -84,13 +98,13 @@ pub async fn unused_files(store: &Store, folder: &Folder, is_expired: bool) -> R
     if unused.is_empty() && !is_expired {
         return Ok(unused);
     }
-    let (data, pinned) = (keys(store, &folder.data()).await?, pinned(store, folder).await?);
+    let data = keys(store, &folder.data()).await?;
     if is_expired {
         let is_marker = |key: &String| key.starts_with(&folder.skew_marker_prefix());
         unused.extend(data.into_iter().filter(|key| !pinned.contains(key) && !is_marker(key)));
     } else {
         let manifest = store.stored_manifest(&unused.remove(0)).await?;
-        unused.extend(manifest.unused_files(&data, &pinned));
+        unused.extend(manifest.unused_files(&data, pinned));
     }
     Ok(unused)
 }

@@ -5,11 +5,9 @@ use crate::testing::{END_MS, new_store, read_all, store_chain, store_chain_with_
 use stator_archive::{BackupLabel, ItemChange, encode_changes};
 use stator_catalog::archive::{BackupKind, DAY_MS};
 use std::{
-    collections::BTreeSet,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Allows everything, until it has been asked `steps_left` times. Records the archive's largest size.
 struct Owner {
@@ -19,12 +17,13 @@ struct Owner {
     /// The value of `steps_left` after the refusal.
     steps_after_refusal: u64,
     peak_bytes: AtomicU64,
+    backups: BTreeSet<String>,
 }
 
 impl Owner {
     fn new(store: &Store) -> Owner {
-        let steps_left = u64::MAX.into();
-        Owner { store: store.clone(), generation: 0.into(), steps_left, steps_after_refusal: 0, peak_bytes: 0.into() }
+        let (store, steps_left, backups) = (store.clone(), u64::MAX.into(), BTreeSet::new());
+        Owner { store, generation: 0.into(), steps_left, steps_after_refusal: 0, peak_bytes: 0.into(), backups }
     }
 
     fn step(&self) -> Result<(), ArchiveError> {
@@ -51,6 +50,10 @@ impl ChainOwner for Owner {
     async fn wait_for_backups(&self) -> Result<(), ArchiveError> {
         self.peak_bytes.fetch_max(self.store.list("").await?.iter().map(|object| object.bytes).sum(), Relaxed);
         self.step()
+    }
+
+    fn backups(&self) -> BTreeSet<String> {
+        self.backups.clone()
     }
 
     async fn sizes(&self) -> Option<TableSizes> {
@@ -163,6 +166,35 @@ async fn compaction_that_cannot_finish_a_base_or_read_a_backup_leaves_no_new_fil
         store.objects.put(&(folder.manifests() + "backup-1.json"), Bytes::from_static(b"damaged")).await.unwrap();
     }
     check_times_since(store, &folder, 0).await;
+}
+
+#[tokio::test]
+async fn compaction_deletes_nothing_while_the_manifest_of_an_available_backup_is_missing() {
+    let ((owner, manifest), settings) = (stored_chain().await, Settings::default());
+    let owner = Owner { backups: [manifest.folder().manifests() + "backup-1.json"].into(), ..owner };
+    let (before, compactor) = (files::keys(&owner.store, "").await.unwrap(), owner.compactor(&manifest, &settings));
+    for outcome in [compactor.run(0, END_MS, END_MS).await.map(drop), compactor.keep_only_backups().await] {
+        assert!(matches!(outcome, Err(ArchiveError::Lost(text)) if text.contains("backup-1.json is missing")));
+    }
+    assert_eq!(files::keys(&owner.store, "").await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn scrub_finds_a_damaged_file_in_one_of_seven_compactions() {
+    let ((owner, manifest), settings) = (stored_chain().await, Settings::default());
+    let (store, compactor) = (&owner.store, owner.compactor(&manifest, &settings));
+    let point = store.at(manifest.clone(), END_MS).await.unwrap();
+    for (key, _) in point.manifest.files() {
+        let intact = store.objects.get(&key, 0..1 << 20, None).await.unwrap();
+        store.objects.put(&key, Bytes::from_static(b"damaged")).await.unwrap();
+        let mut found = 0;
+        for day in 0..7 {
+            let outcome = compactor.scrub(day * DAY_MS, (day + 1) * DAY_MS).await;
+            found += u32::from(outcome.is_err_and(|error| error.is_damage()));
+        }
+        assert_eq!(found, 1, "{key}");
+        store.objects.put(&key, intact).await.unwrap();
+    }
 }
 
 #[tokio::test]

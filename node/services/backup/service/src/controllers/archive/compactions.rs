@@ -57,7 +57,11 @@ impl Compactions {
             return Ok(merged_ms);
         }
         if chains_needed_for_time_reads(catalog, now_ms).contains(&chain.id) {
-            let compacted = compactor.run(merged_ms, needed_from_ms(catalog, chain, now_ms), now_ms).await;
+            let compact = async {
+                let merged_ms = compactor.run(merged_ms, needed_from_ms(catalog, chain, now_ms), now_ms).await?;
+                compactor.scrub(chain.compaction.done_ms.max(chain.id.0), now_ms).await.map(|()| merged_ms)
+            };
+            let compacted = compact.await;
             // A deposed leader misses the files that its successor has deleted.
             owner.check_generation().await?;
             return archive.break_if_damaged((chain.table, chain.id), compacted).await;
@@ -154,6 +158,12 @@ impl ChainOwner for Cluster<'_> {
             true => Ok(()),
             false => Err(ArchiveError::NotYet("a backup of the table is still being created")),
         }
+    }
+
+    fn backups(&self) -> BTreeSet<String> {
+        let (catalog, folder) = (self.shared.node.catalog(), Folder::from(self.chain));
+        let available = catalog.archive.backups_of(self.chain.id).filter(|backup| backup.state == BackupState::Available);
+        available.map(|backup| folder.manifest(Some(backup.id))).collect()
     }
 
     async fn sizes(&self) -> Option<TableSizes> {
