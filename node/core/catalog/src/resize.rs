@@ -22,7 +22,7 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const PARTITIONS_MAX: usize = 250_000;
 
 /// The number of open shards that merges may give one partition.
-const MERGED_SHARDS_MAX: usize = 16;
+pub const MERGED_SHARDS_MAX: usize = 16;
 
 /// A pending split or merge.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -164,7 +164,7 @@ impl<'a> Resizes<'a> {
             || table.time_to_live.as_ref().is_some_and(TimeToLive::is_changing);
         let reason = if left.table != right.table || left.span.last.next() != Some(right.span.first) {
             "only neighbouring partitions of one table can merge"
-        } else if self.merged_shards(left, right) > MERGED_SHARDS_MAX {
+        } else if self.open_shards(left) + self.open_shards(right) > MERGED_SHARDS_MAX {
             "the merged partition would have more than 16 open shards, whose readers all read its whole change log"
         } else if is_changing {
             "an index or the time to live of its table is changing; retry when that has finished"
@@ -174,14 +174,22 @@ impl<'a> Resizes<'a> {
         Err(reason.to_owned())
     }
 
-    /// Returns the number of open shards that the successor of two partitions would have.
-    fn merged_shards(self, left: &PartitionDescription, right: &PartitionDescription) -> usize {
-        let Some(stream) = self.0.table_by_id(left.table).and_then(|table| table.stream()) else { return 0 };
-        let within = |partition: &PartitionDescription| {
-            let [first, last] = [partition.span.first, partition.span.last].map(|at| (left.table, stream.label, at));
-            self.0.placement.resizes.shard_boundaries.range(first..=last).filter(|boundary| **boundary != first).count()
-        };
-        2 + within(left) + within(right)
+    /// Returns the number of open shards that merges have given the partition, or 0 if its table has no stream.
+    pub fn open_shards(self, partition: &PartitionDescription) -> usize {
+        self.enabled_stream(partition.table).map_or(0, |label| 1 + self.shard_boundaries(partition, label).count())
+    }
+
+    fn enabled_stream(self, table: TableId) -> Option<StreamLabel> {
+        Some(self.0.table_by_id(table)?.stream()?.label)
+    }
+
+    fn shard_boundaries(
+        self,
+        partition: &PartitionDescription,
+        label: StreamLabel,
+    ) -> impl Iterator<Item = &'a (TableId, StreamLabel, KeyPosition)> + use<'a> {
+        let [first, last] = [partition.span.first, partition.span.last].map(|at| (partition.table, label, at));
+        self.0.placement.resizes.shard_boundaries.range(first..=last).filter(move |boundary| **boundary != first)
     }
 
     fn check_source(self, id: PartitionId) -> Result<(&'a PartitionDescription, &'a TableDescription), String> {

@@ -7,6 +7,6 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use state::{Streams, local_shards};
+pub use state::{Streams, local_shards, shard_boundaries};
 #[cfg(test)]
 pub(crate) use tests::{STREAM_BYTES_MAX, stream_bytes};

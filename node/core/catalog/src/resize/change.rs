@@ -45,6 +45,13 @@ pub enum ResizeChange {
         /// The retired partition.
         partition: PartitionId,
     },
+    /// Forgets the shard boundaries that a partition no longer has, so that it can merge again.
+    RetainShardBoundaries {
+        /// A partition that has not retired.
+        partition: PartitionId,
+        /// The first position of each of its open shards.
+        boundaries: Vec<KeyPosition>,
+    },
 }
 
 impl ResizeChange {
@@ -59,6 +66,9 @@ impl ResizeChange {
             }
             ResizeChange::Cancel { plan } => Ok(done_if(take_plan(catalog, plan).is_some())),
             ResizeChange::Delete { partition } => Ok(delete(catalog, partition)),
+            ResizeChange::RetainShardBoundaries { partition, boundaries } => {
+                Ok(done_if(retain_shard_boundaries(catalog, partition, &boundaries)))
+            }
         }
     }
 }
@@ -129,7 +139,7 @@ fn finish(catalog: &mut Catalog, plan: &ResizePlan) {
         catalog.placement.insert_partition(source);
     }
     if let Some(right) = plan.sources.get(1).and_then(|id| catalog.partition(*id)).cloned() {
-        let label = catalog.table_by_id(right.table).and_then(|table| table.stream()).map(|stream| stream.label);
+        let label = Resizes(catalog).enabled_stream(right.table);
         forget_shard_boundaries(catalog, right.table, label);
         if let Some(label) = label {
             catalog.placement.resizes.shard_boundaries.insert_mut((right.table, label, right.span.first));
@@ -149,6 +159,20 @@ fn forget_shard_boundaries(catalog: &mut Catalog, table: TableId, enabled: Optio
     for boundary in boundaries.range(earlier).copied().collect::<Vec<_>>() {
         boundaries.remove_mut(&boundary);
     }
+}
+
+fn retain_shard_boundaries(catalog: &mut Catalog, id: PartitionId, kept: &[KeyPosition]) -> bool {
+    let resizes = Resizes(catalog);
+    // The source of a resize closes its shards before the catalog retires it.
+    let is_open = !resizes.is_retired(id) && resizes.plan_of(id).is_none();
+    let Some(partition) = catalog.partition(id).filter(|_| is_open) else { return false };
+    let Some(label) = resizes.enabled_stream(partition.table) else { return false };
+    let known = resizes.shard_boundaries(partition, label);
+    let removed: Vec<_> = known.filter(|(.., position)| !kept.contains(position)).copied().collect();
+    for boundary in &removed {
+        catalog.placement.resizes.shard_boundaries.remove_mut(boundary);
+    }
+    !removed.is_empty()
 }
 
 fn delete(catalog: &mut Catalog, id: PartitionId) -> Outcome {

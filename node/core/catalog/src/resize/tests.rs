@@ -174,6 +174,11 @@ fn partitions_with_a_stream_merge_until_one_would_have_more_than_16_open_shards(
     let merge = merge_first(&catalog);
     assert!(reason(&mut catalog, merge).contains("more than 16 open shards"));
     assert_eq!(Catalog::decode(&catalog.encode()).unwrap(), catalog);
+
+    let (partition, boundaries) = (routed(&catalog, table.id)[0], Vec::new());
+    done(&mut catalog, Change::Resize(ResizeChange::RetainShardBoundaries { partition, boundaries }));
+    let merge = merge_first(&catalog);
+    finish(&mut catalog, merge);
 }
 
 #[test]

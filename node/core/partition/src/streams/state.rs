@@ -12,7 +12,7 @@ use crate::{
     state::{PartitionState, Progress},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{KeySpan, PartitionDescription, StreamLabel, TableDescription};
+use stator_catalog::{KeySpan, PartitionDescription, StreamLabel, TableDescription, resize::MERGED_SHARDS_MAX};
 use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
 use stator_commands::{
     resize::Drain,
@@ -55,14 +55,20 @@ impl PartitionState {
     }
 
     /// Returns whether an open shard with records was opened before `roll_before_ms`, or any shard was closed before
-    /// `drop_before_ms`.
+    /// `drop_before_ms`, or has had too many ranges and no record since then.
     pub fn are_streams_due(&self, roll_before_ms: u64, drop_before_ms: u64) -> bool {
         let is_due = |shard: &Shard| match shard.closed {
             Some(closed) => closed.at_ms < drop_before_ms,
-            None => is_roll_due(shard, roll_before_ms, &self.progress),
+            None => continued_keys(shard, MaintainStreams { roll_before_ms, drop_before_ms }, &self.progress).is_some(),
         };
         self.parts.streams.0.values().flat_map(Lineage::shards).any(is_due)
     }
+}
+
+/// Returns the first position of each [range](Shard::ranges) of the open shard.
+pub fn shard_boundaries(state: &PartitionState) -> Vec<KeyPosition> {
+    let open = state.parts.streams.0.values().flat_map(open_shards);
+    open.flat_map(|shard| &shard.ranges).map(|range| *range.span.start()).collect()
 }
 
 /// Returns the shards that have records in the change log, oldest first.
@@ -78,9 +84,16 @@ pub fn local_shards(state: &PartitionState) -> Vec<LocalShard> {
     state.parts.streams.0.iter().flat_map(of_stream).collect()
 }
 
-fn is_roll_due(shard: &Shard, roll_before_ms: u64, progress: &Progress) -> bool {
-    let has_records = shard.starting <= progress.last_change;
-    shard.closed.is_none() && has_records && shard.id.created_ms < roll_before_ms
+/// Returns the keys whose listed shards get a child, or `None` unless the open shard is due to roll over.
+///
+/// Ranges keep the order of unexpired records. Without any, the child needs only one parent. That leaves the other
+/// listed shards without a child, which delays some readers, so it is done only if the ranges could prevent a merge.
+fn continued_keys(shard: &Shard, due: MaintainStreams, progress: &Progress) -> Option<RangeInclusive<KeyPosition>> {
+    if shard.starting <= progress.last_change {
+        return (shard.id.created_ms < due.roll_before_ms).then_some(KeyPosition::MIN..=KeyPosition::MAX);
+    }
+    let is_due = shard.ranges.len() > MERGED_SHARDS_MAX / 2 && shard.id.created_ms < due.drop_before_ms;
+    shard.ranges.first().filter(|_| is_due).map(|range| range.span.clone())
 }
 
 impl Streams {
@@ -113,21 +126,17 @@ impl Streams {
         })
     }
 
-    /// Rolls over the non-empty shards opened before `roll_before_ms`, and drops the shards closed before
-    /// `drop_before_ms`.
-    fn maintain(
-        &mut self,
-        MaintainStreams { roll_before_ms, drop_before_ms }: MaintainStreams,
-        at: &mut ApplyContext<'_>,
-    ) {
+    /// Rolls over the shards that are due, and drops the expired ones.
+    fn maintain(&mut self, due: MaintainStreams, at: &mut ApplyContext<'_>) {
         let streams = self.0.clone();
         for (label, before) in streams.iter() {
             let mut lineage = before.clone();
-            let due = open_shards(before).filter(|shard| is_roll_due(shard, roll_before_ms, at.progress));
-            for shard in due {
-                roll(shard, at, &mut lineage);
+            for shard in open_shards(before) {
+                if let Some(keys) = continued_keys(shard, due, at.progress) {
+                    roll((shard, keys), at, &mut lineage);
+                }
             }
-            lineage.drop_closed_before(drop_before_ms);
+            lineage.drop_closed_before(due.drop_before_ms);
             if lineage.shards().is_empty() {
                 Arc::make_mut(&mut self.0).remove(label);
                 at.delete(tag::STREAM, &label.0.to_be_bytes());
@@ -268,10 +277,9 @@ fn close_open_shards(lineage: &mut Lineage, ending: SequenceNumber, now_ms: u64)
     !open.is_empty()
 }
 
-fn roll(shard: &Shard, at: &ApplyContext<'_>, lineage: &mut Lineage) {
+fn roll(parent: (&Shard, RangeInclusive<KeyPosition>), at: &ApplyContext<'_>, lineage: &mut Lineage) {
     let ending = at.progress.last_change;
-    let all = [(shard, KeyPosition::MIN..=KeyPosition::MAX)];
-    let child = Shard::child(&all, (at.now_ms, shard_tail(at.partition)), ending.next()).expect("it has a parent");
+    let child = Shard::child(&[parent], (at.now_ms, shard_tail(at.partition)), ending.next()).expect("it has a parent");
     close_open_shards(lineage, ending, at.now_ms);
     lineage.open_child(child).expect("a child's id is greater than all others");
 }

@@ -3,7 +3,11 @@
 mod limits;
 mod segments;
 
-use crate::testing::{Leader, STREAM, command, item, show_item, table};
+use crate::testing::{
+    Leader, STREAM, command, item, show_item,
+    successors::{merge, split},
+    table,
+};
 use bytes::Bytes;
 use proptest::prelude::*;
 use stator_catalog::{StreamDescription, StreamLabel, StreamStatus, StreamView, TableDescription};
@@ -15,6 +19,7 @@ use stator_commands::{
         StreamRecord,
     },
 };
+use stator_item::Token;
 use std::collections::BTreeMap;
 
 fn table_with_streams(version: u64, streams: &[(u64, StreamView, bool)]) -> TableDescription {
@@ -397,4 +402,23 @@ pub(crate) const STREAM_BYTES_MAX: u64 = 16 << 30;
 
 pub(crate) fn stream_bytes(state: &crate::PartitionState) -> u64 {
     super::local_shards(state).iter().map(|local| local.bytes).sum()
+}
+
+#[test]
+fn many_merged_shards_become_one_only_after_a_retention_period_without_records() {
+    for (merges, has_record, is_expired, expected) in
+        [(8, false, true, 1), (8, false, false, 9), (8, true, true, 9), (7, false, true, 8)]
+    {
+        let mut leader = Leader::of(table(false, true));
+        for number in 1..=merges {
+            let [mut left, mut right] = split(&mut leader, Token(number << 60));
+            leader = merge(&mut left, &mut right);
+        }
+        if has_record {
+            write(&mut leader, "put a=1 n=1");
+        }
+        maintain_streams(&mut leader, if is_expired { u64::MAX } else { 0 });
+        let open = shards(&leader, STREAM).pop().expect("the stream has an open shard");
+        assert_eq!((open.listed().len(), open.closed), (expected, None));
+    }
 }

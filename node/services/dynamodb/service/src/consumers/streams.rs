@@ -5,17 +5,18 @@
 pub mod tail;
 
 use crate::JobSettings;
-use stator_catalog::{Catalog, PartitionDescription, Resizes};
+use stator_catalog::{Catalog, Change, PartitionDescription, ResizeChange, Resizes};
 use stator_cluster::{Node, stream_quota};
 use stator_commands::{Refusal, TrimGaps, streams::MaintainStreams};
 use stator_environment::AgeClock;
 use stator_item::PartitionId;
-use stator_partition::PartitionState;
+use stator_partition::{PartitionState, streams::shard_boundaries};
 use stator_replica::Replica;
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for dropping the expired shards of a partition's retired ancestors.
 const ANCESTORS_TIMEOUT: Duration = Duration::from_secs(5);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Looks up a partition that the catalog lists or plans. The successors of a split have shards before its plan ends.
 pub(crate) fn known_partition(catalog: &Catalog, id: PartitionId) -> Option<&PartitionDescription> {
@@ -62,6 +63,20 @@ impl ShardMaintenance {
                     "could not drop the change records written after a stream was disabled; will retry"
                 );
             }
+            self.report_shard_boundaries(&replica).await;
+        }
+    }
+
+    /// Corrects the catalog if it counts more open shards than the partition has, because those prevent merges.
+    async fn report_shard_boundaries(&self, replica: &Replica) {
+        let (catalog, partition) = (self.node.catalog(), replica.description().id);
+        let counted = Resizes(&catalog).open_shards(replica.description());
+        let is_routed = catalog.partition(partition).is_some() && !Resizes(&catalog).is_retired(partition);
+        let boundaries = replica.applied(shard_boundaries).filter(|_| is_routed);
+        let Some(boundaries) = boundaries.filter(|boundaries| counted > boundaries.len().max(1)) else { return };
+        let change = Change::Resize(ResizeChange::RetainShardBoundaries { partition, boundaries });
+        if let Err(error) = self.node.change(change, self.node.deadline(CATALOG_TIMEOUT)).await {
+            tracing::debug!(%partition, %error, "could not report the partition's open shards; will retry");
         }
     }
 
