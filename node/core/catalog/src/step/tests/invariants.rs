@@ -15,7 +15,7 @@ pub(crate) fn check(before: &Catalog, after: &Catalog) {
     assert_eq!(read, *after);
     check_no_orphaned_table_state(after);
     check_no_orphaned_stream_state(after);
-    check_token_coverage(after);
+    check_key_coverage(after);
     check_membership_consistency(after);
     check_ids_are_not_reused(before, after);
     check_partition_lookups(before, after);
@@ -97,19 +97,19 @@ fn check_no_orphaned_stream_state(catalog: &Catalog) {
     }
 }
 
-fn check_token_coverage(catalog: &Catalog) {
+fn check_key_coverage(catalog: &Catalog) {
     let mut count = 0;
     for id in ids(catalog).into_iter().chain(catalog.deleted_tables.keys().copied()) {
-        let mut next = 0u128;
+        let mut next = Some(stator_item::KeyPosition::MIN);
         for partition in catalog.routing().partitions(id) {
-            assert_eq!(u128::from(partition.span.first.token().0), next, "the token ranges have a gap or an overlap");
-            next = u128::from(partition.span.last.token().0) + 1;
-            for token in [partition.span.first, partition.span.last] {
-                assert_eq!(catalog.routing().partition(id, token), Some(partition));
+            assert_eq!(Some(partition.span.first), next, "the spans have a gap or an overlap");
+            next = partition.span.last.next();
+            for position in [partition.span.first, partition.span.last] {
+                assert_eq!(catalog.routing().partition(id, position), Some(partition));
             }
             count += 1;
         }
-        assert_eq!(next, 1 << 64, "the partitions of {id} must cover all tokens");
+        assert_eq!(next, None, "the partitions of {id} must cover all keys");
     }
     let retired = crate::Resizes(catalog).all_retired().len();
     assert_eq!(catalog.partitions().len(), count + retired + 1, "only the catalog partition may have no table");
