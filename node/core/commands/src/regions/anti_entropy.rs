@@ -212,7 +212,8 @@ pub struct RepairReply {
 /// number dropped. A tombstone is kept while an older write may still arrive or another region lacks the tombstone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DropVerifiedTombstones {
-    /// The tombstones to drop. Each is dropped only if its version is unchanged.
+    /// The tombstones to drop. Each is dropped only if its version is unchanged. Without any, the partition records
+    /// that it may lack all unneeded ones, as it does if other regions dropped them before its replica was created.
     pub tombstones: Vec<Tombstone>,
     /// The version of the table's list of replicas when the range was compared. Nothing is dropped if the partition has
     /// a newer list, because the last writes of a region that has left since may still be on their way.

@@ -114,8 +114,11 @@ impl Write for DropVerifiedTombstones {
                 dropped_up_to_ms = dropped_up_to_ms.max(version.wall_ms + 1);
             }
         }
+        if self.tombstones.is_empty() {
+            dropped_up_to_ms = needed_from_ms;
+        }
         effects.parts.push(PartChange::Regions(RegionsChange::RecordDropped(dropped_up_to_ms)));
         let dropped = effects.rows.len() as u64;
-        Ok(((dropped > 0).then_some(effects), ctx.timestamp, Ok(Reply::TombstonesDropped(dropped))))
+        Ok(((dropped_up_to_ms > 0).then_some(effects), ctx.timestamp, Ok(Reply::TombstonesDropped(dropped))))
     }
 }

@@ -73,6 +73,17 @@ fn old_write_is_ignored_while_the_drop_is_in_flight_and_after_the_sender_lowers_
 }
 
 #[test]
+fn replica_that_never_had_a_tombstone_ignores_old_writes_after_a_pass() {
+    let mut leader = joined();
+    exchange(&mut leader);
+    assert_eq!(send_write(&mut leader, drop_command(Vec::new())), 0);
+    for (item, writer) in [(1, ONE), (2, DEPARTED)] {
+        assert!(is_ignored(&mut leader, written(&format!("put a={item}"), 2_999, writer)));
+        assert!(!is_ignored(&mut leader, written(&format!("put a={item}"), 3_000, writer)));
+    }
+}
+
+#[test]
 fn old_delete_of_an_existing_item_is_applied() {
     let (mut leader, drop) = with_tombstones();
     send_write(&mut leader, Merge { items: vec![written("put a=99", 500, ONE)] });

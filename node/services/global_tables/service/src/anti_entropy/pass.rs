@@ -14,6 +14,7 @@ use stator_catalog::{
 use stator_cluster::{Consistency, Node};
 use stator_commands::regions::anti_entropy::{DropVerifiedTombstones, KEYS_MAX};
 use stator_item::{Key, KeyPart, TableId};
+use stator_jobs::broadcast;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Upper limit of [`Limits::page_bytes`], the row bytes that one digest covers. Another region reads up to twice as
@@ -94,6 +95,11 @@ async fn compare_and_repair(
         }
     }
     checkpoint.counts.tombstones_dropped = drop_tombstones(replicas, &pages, &differences).await?;
+    if checkpoint.next.is_none() {
+        let command = DropVerifiedTombstones { tombstones: Vec::new(), replicas_version: replicas.version };
+        let recorded = broadcast(replicas.node, replicas.table, &command).await;
+        recorded.map_err(|refusal| replicas.failure(LOCAL, format!("cannot drop tombstones: {refusal}")))?;
+    }
     Ok(checkpoint)
 }
 
