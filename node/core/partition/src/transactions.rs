@@ -154,7 +154,8 @@ impl TransactionChange {
             TransactionChange::AddIntent { row_key, intent, .. } => 2 * row_key.len() + intent.bytes(),
             TransactionChange::RemoveIntent { row_key } => row_key.len(),
             TransactionChange::Decide { decision: Decision::Committed(committed), .. } => {
-                committed.participants.len() * size_of::<ItemLocation>()
+                // An encoded location has the same fields, and a few bytes of lengths.
+                committed.participants.len() * (size_of::<ItemLocation>() + 8)
             }
             TransactionChange::Remember { token, home, .. } => token.len() + home.key().len() + 64,
             TransactionChange::Decide { .. }

@@ -13,7 +13,7 @@ use stator_commands::{
     transactions::{CommitRecord, Decision, ItemLocation, TransactionId},
     triggers::{Retry, SequenceRange, TriggerChange, TriggerPosition, TriggerWindow},
 };
-use stator_item::{Key, KeyPart, Token};
+use stator_item::{Key, KeyPart, KeyPosition, Token};
 
 const LARGE: usize = 50_000;
 
@@ -25,7 +25,8 @@ fn large() -> Bytes {
 fn large_effects() -> Vec<Effects> {
     let rows = vec![RowWrite { key: large(), value: Some(large()) }];
     let dedup_record = DedupRecord { id: CommandId(1), start_ts: Timestamp::MIN, outcome: large() };
-    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, position: Token::MAX.start() });
+    let position = KeyPosition::new(Token::MAX, &[7; KeyPosition::KEY_BYTES]);
+    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, position });
     let key = Key { hash: KeyPart::String("a".to_owned()), range: None };
     let intent =
         Intent { transaction, home, key, change: IntendedChange::Put(large()), request: None, by: ChangedBy::Client };

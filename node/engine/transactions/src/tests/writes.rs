@@ -88,16 +88,17 @@ async fn first_partition_of_a_transaction_commits_in_one_step_after_all_others_h
 async fn transaction_prepares_all_partitions_if_prepare_and_commit_do_not_fit_in_one_log_entry() {
     let (partitions, mut writes) =
         (FakePartitions::new().refuses("decide a", Refusal::TooLargeForOne), deletes("abcab"));
-    // Add an item with the same partition key as another item. It must not add an entry to the list of participants.
+    // Add an item with the same partition key as another item. It is a participant too, as that key may split.
     let mut sibling = writes[1].clone();
     if let TransactionWrite::Delete(delete) = &mut sibling.write {
         delete.key = Key { range: Some(KeyPart::String("more".to_owned())), ..delete.key.clone() };
+        sibling.location.position = delete.key.position();
     }
     writes.push(sibling);
     let trace = "claim, prepare b, prepare c > decide a > prepare a > commit a > finish a, finish b, finish c > reply \
         > forget a";
     assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace.to_owned()));
-    let participants = locations(&writes, &[0, 1, 2, 3, 4]);
+    let participants = locations(&writes, &[0, 1, 2, 3, 4, 5]);
     let home = writes[0].location.position;
     let verdict = Verdict::Commit { prepared: prepared_in('a'), participants, request: request(), home };
     assert_eq!(commands(&partitions, "commit"), [Decide { transaction: transaction(&partitions), verdict }.into()]);
