@@ -23,6 +23,7 @@ pub(crate) fn shorten_archive(settings: &mut stator_backup_service::Settings, sc
     let periods = [
         &mut settings.interval,
         &mut settings.chain_age_min,
+        &mut settings.uncompacted_age_max,
         &mut settings.compaction_interval,
         &mut settings.deletion_delay,
     ];

@@ -118,6 +118,7 @@ impl ArchiveSetup {
             interval: rng.between(Duration::from_millis(200), Duration::from_secs(4)),
             deletion_delay: rng.between(Duration::from_millis(100), Duration::from_secs(4)),
             chain_age_min: Duration::ZERO,
+            uncompacted_age_max: Duration::ZERO,
             builder_timeout: Duration::from_secs(3),
             // Random faults may hit the builders of one partition any number of times.
             replacements_max: u32::MAX,

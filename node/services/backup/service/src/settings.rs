@@ -26,8 +26,9 @@ pub struct Settings {
     /// Minimum age of a backup chain before it is replaced because of its size.
     pub chain_age_min: Duration,
     /// Point-in-time recovery starts a new backup chain when a partition has uploaded more than this many log segments,
-    /// unless the chain was compacted within the last three intervals.
+    /// unless the chain was started or compacted within `uncompacted_age_max`.
     pub chain_segments_max: u64,
+    pub uncompacted_age_max: Duration,
     /// How often a backup chain's small segments are merged, and its expired changes are looked for.
     pub compaction_interval: Duration,
     /// How long the files of a dropped backup chain are kept before they are deleted.
@@ -60,6 +61,7 @@ impl Default for Settings {
             chain_bytes_min: 64 << 20,
             chain_age_min: Duration::from_secs(3_600),
             chain_segments_max: 5_000,
+            uncompacted_age_max: Duration::from_secs(3 * 24 * 3_600),
             compaction_interval: Duration::from_secs(24 * 3_600),
             deletion_delay: Duration::from_secs(3_600),
             clock_jump_wait_max: Duration::from_secs(24 * 3_600),

@@ -74,10 +74,14 @@ pub(in crate::scenarios) fn quota(seed: u64) -> ScenarioResult {
     })
 }
 
+fn short_chain_settings() -> Settings {
+    Settings { chain_segments_max: 12, uncompacted_age_max: Duration::ZERO, ..small_settings() }
+}
+
 /// Backup chains reach their size limit after a few segments, while the table is written. Restores must work for the
 /// times just before and after each chain's start and end.
 pub(in crate::scenarios) fn roll_over(seed: u64) -> ScenarioResult {
-    with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
+    with_fixture(seed, short_chain_settings(), async |fixture| {
         fixture.enable_pitr().await?;
         // Each state of the table, with the approximate start and end of the period in which it was current.
         let mut states: Vec<(u64, u64, Items)> = vec![(0, u64::MAX, fixture.items.clone())];
@@ -111,7 +115,7 @@ pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
     // Only restores through the Raft log wait in that queue, so two of three seeds use them.
     let mut all = AllSettings::default();
     all.cluster.loads_through_log = !seed.is_multiple_of(3);
-    let settings = Settings { chain_segments_max: 12, ..small_settings() };
+    let settings = short_chain_settings();
     with_custom_fixture(seed, all, settings, async |fixture| {
         fixture.enable_pitr().await?;
         // Stall the uploads of backup chain manifests, so that both the restores and the next chain have to wait.
@@ -207,7 +211,9 @@ pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
 /// must cover the period without reading the table again, and must keep older files only for a backup.
 pub(in crate::scenarios) fn compaction(seed: u64) -> ScenarioResult {
     let (clock_jump_wait_max, file_bytes) = (Duration::from_secs(2), 2_000);
-    with_fixture(seed, Settings { clock_jump_wait_max, file_bytes, ..small_settings() }, async |fixture| {
+    // The limit on segments applies only to a chain whose compaction is overdue.
+    let settings = Settings { clock_jump_wait_max, file_bytes, chain_segments_max: 1, ..small_settings() };
+    with_fixture(seed, settings, async |fixture| {
         let specification = json!({"PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": 1});
         let body = json!({"TableName": ScenarioContext::TABLE, "PointInTimeRecoverySpecification": specification});
         fixture.ctx.ask(TABLE_NODES[0], Api::UpdateContinuousBackups, body, Duration::from_secs(10)).await;
@@ -297,7 +303,7 @@ pub(in crate::scenarios) fn scheduled_backups(seed: u64) -> ScenarioResult {
 /// A backup chain is about to end while uploads of its changes fail. The chain must not end before its last changes are
 /// stored.
 pub(in crate::scenarios) fn chain_end_during_outage(seed: u64) -> ScenarioResult {
-    with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
+    with_fixture(seed, short_chain_settings(), async |fixture| {
         fixture.enable_pitr().await?;
         // Stall the upload of the next backup chain's manifest, so that the first chain stays active for now.
         fixture.stores.inject_faults(|call| call.key.ends_with("/chain.json").then_some(StoreFault::Stalled));

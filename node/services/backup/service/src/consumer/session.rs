@@ -282,11 +282,11 @@ impl<'a> Session<'a> {
         let catalog = self.archiver.node.catalog();
         let known = catalog.archive.chain(self.chain.table, self.chain.id);
         let known = known.filter(|chain| chain.is_continuous && chain.has_base_snapshot() && !chain.needs_rollover);
-        let Some(compacted_ms) = known.map(|chain| chain.compaction.done_ms) else { return Ok(()) };
+        let Some(compacted_ms) = known.map(|chain| chain.compaction.done_ms.max(chain.id.0)) else { return Ok(()) };
         let uncompacted = Duration::from_millis(catalog.archive_clocks.retention.now_ms.saturating_sub(compacted_ms));
-        let is_compacted = compacted_ms > 0 && uncompacted <= 3 * settings.compaction_interval;
         let is_large_here = log.bytes > progress.items_bytes.max(settings.chain_bytes_min);
-        let needs_rollover = (log.segments > settings.chain_segments_max && !is_compacted)
+        let needs_rollover = (log.segments > settings.chain_segments_max
+            && uncompacted >= settings.uncompacted_age_max)
             || (is_large_here && age >= settings.chain_age_min && self.has_outgrown_table().await?);
         if needs_rollover { self.change(ChainChange::RequestRollover).await } else { Ok(()) }
     }
