@@ -137,7 +137,7 @@ impl<O: ChainOwner> Compactor<'_, O> {
     }
 
     /// Merges the small adjacent segments from the resolved timestamp `merged_ms` on. Returns the time that it reached.
-    async fn merge_segments(&self, mut manifest: Manifest, merged_ms: u64) -> Result<u64, ArchiveError> {
+    pub async fn merge_segments(&self, mut manifest: Manifest, merged_ms: u64) -> Result<u64, ArchiveError> {
         let (reached_ms, gap) = self.store.add_segments(&mut manifest, self.until_ms).await?;
         if let Some(gap) = gap {
             // Listings that overlap uploads can look like a gap. A real one also limits the next attempt.

@@ -60,7 +60,8 @@ impl Store {
             }
             all.extend(page);
         }
-        Err(ArchiveError::Lost(format!("there are more than {LISTED_MAX} files under {prefix}")))
+        let advice = "raise --archive-interval, or keep fewer backups";
+        Err(ArchiveError::Lost(format!("there are more than {LISTED_MAX} files under {prefix}: {advice}")))
     }
 
     /// Lists a partition's log segments. If `after` is given, lists only those that start immediately after that
@@ -201,12 +202,17 @@ impl Store {
         }
     }
 
-    /// Deletes all objects with the given key prefix.
+    /// Deletes all objects with the given key prefix, even if they are too many for [`Store::list`].
     pub async fn delete_all(&self, prefix: &str) -> Result<(), ArchiveError> {
-        for object in self.list(prefix).await? {
-            self.objects.delete(&object.key).await?;
+        let mut after = None::<String>;
+        loop {
+            let mut page = self.objects.list(prefix, after.as_deref()).await?;
+            for object in &page {
+                self.objects.delete(&object.key).await?;
+            }
+            let Some(last) = page.pop() else { return Ok(()) };
+            after = Some(last.key);
         }
-        Ok(())
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ArchiveError> {

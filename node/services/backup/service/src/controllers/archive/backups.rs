@@ -1,6 +1,6 @@
 //! Drives each backup from its creation to the deletion of its manifest, and starts scheduled backups.
 
-use super::Shared;
+use super::{Shared, compactions::merge_for_backup};
 use crate::{ArchiveError, has_diverged, layout::measure};
 use futures::{TryStreamExt, stream};
 use stator_archive::{BackupLabel, File, Folder, Manifest};
@@ -55,7 +55,10 @@ impl Backups {
                 BackupChange::BarrierOn(backup.chain, archive.barrier_now(backup.table.id).await?)
             }
             Step::Store { at_ms } => {
-                let files = archive.restore_point(chain, at_ms).await?.manifest;
+                let mut files = archive.restore_point(chain, at_ms).await?.manifest;
+                if archive.break_if_damaged(chain, merge_for_backup(&self.0, &files, at_ms).await).await? {
+                    files = archive.restore_point(chain, at_ms).await?.manifest;
+                }
                 let label =
                     BackupLabel { id: backup.id.to_string(), name: backup.name.clone(), kind: backup.kind, at_ms };
                 let (table, sizes) = (TableDescription::clone(&backup.table), measure(archive, &backup.table).await);

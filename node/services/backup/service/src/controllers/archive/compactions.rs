@@ -7,7 +7,7 @@ use crate::{
     controllers::builds::current_catalog,
     layout::measure,
 };
-use stator_archive::{Folder, TableSizes};
+use stator_archive::{Folder, Manifest, Segment, TableSizes};
 use stator_catalog::{
     Catalog, JobId, Outcome,
     archive::{
@@ -28,6 +28,8 @@ use std::{
 
 /// Each compaction needs as much memory as a restore.
 pub(super) const CONCURRENT_COMPACTIONS_MAX: usize = 2;
+/// A backup keeps up to this many new segments of a partition without merging them.
+const BACKUP_SEGMENTS_MAX: usize = 16;
 
 pub(super) struct Compactions(pub Arc<Shared>);
 
@@ -71,6 +73,26 @@ impl Compactions {
         }
         compactor.keep_only_backups().await.map(|()| merged_ms)
     }
+}
+
+/// Merges the small segments that a backup at `at_ms` would be the first to keep, if `files` has many. A backup can
+/// last for years, and compaction frees none of its files. Returns whether it has merged any.
+pub(super) async fn merge_for_backup(shared: &Shared, files: &Manifest, at_ms: u64) -> Result<bool, ArchiveError> {
+    let (catalog, archive) = (shared.node.catalog(), &shared.archive);
+    let chain = catalog.archive.chain(files.table.id, files.chain);
+    let Some(chain) = chain.filter(|chain| chain.is_continuous && chain.is_active()) else { return Ok(false) };
+    let stored = catalog.archive.backups_of(chain.id).filter(|backup| backup.state == BackupState::Available);
+    let merged_ms =
+        stored.filter_map(|backup| Some(backup.point_in_time?.at_ms)).fold(chain.compaction.merged_ms, u64::max);
+    let is_new = |segment: &&Segment| segment.resolved_ms >= merged_ms;
+    if files.logs().all(|(_, segments)| segments.iter().filter(is_new).count() <= BACKUP_SEGMENTS_MAX) {
+        return Ok(false);
+    }
+    let owner = Cluster { shared, chain, generation: chain.compaction.generation.into(), now_ms: at_ms };
+    let (store, settings) = (&archive.store, &archive.settings);
+    let compactor = Compactor { store, settings, folder: files.folder(), until_ms: at_ms, owner: &owner };
+    let merged = compactor.merge_segments(files.clone(), merged_ms).await;
+    store.unless_compacted(files, merged).await.map(|_| true)
 }
 
 impl Job for Compactions {
@@ -162,7 +184,8 @@ impl ChainOwner for Cluster<'_> {
 
     fn backups(&self) -> BTreeSet<String> {
         let (catalog, folder) = (self.shared.node.catalog(), Folder::from(self.chain));
-        let available = catalog.archive.backups_of(self.chain.id).filter(|backup| backup.state == BackupState::Available);
+        let available =
+            catalog.archive.backups_of(self.chain.id).filter(|backup| backup.state == BackupState::Available);
         available.map(|backup| folder.manifest(Some(backup.id))).collect()
     }
 
