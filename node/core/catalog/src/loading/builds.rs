@@ -23,6 +23,8 @@ pub struct Build {
     pub items: u64,
     /// The stored size of those items, in bytes.
     pub bytes: u64,
+    /// The bytes of changes that a restore has read from the archive. They are sorted before the first item is written.
+    pub changes_bytes: u64,
     /// How often the partition's tokens have had to be built again. The catalog counts this, and ignores it in reports.
     pub replacements: u32,
 }

@@ -13,7 +13,7 @@ use stator_mutants::{Mutant, is};
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::RangeInclusive,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicU64},
 };
 
 /// A point in time of a table, with the manifest of the files needed to restore it.
@@ -24,12 +24,20 @@ pub struct RestorePoint {
     pub manifest: Arc<Manifest>,
     /// The point in time, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The stored bytes of the segments that the readers of this point and its clones have fetched.
+    pub(crate) changes_bytes: Arc<AtomicU64>,
 }
 
 impl RestorePoint {
     pub(crate) fn new(store: &Store, at_ms: u64, manifest: Manifest) -> Result<RestorePoint, ArchiveError> {
         let key = store.chain_key(manifest.key.as_ref(), &manifest.folder().data())?;
-        Ok(RestorePoint { store: store.clone(), key, manifest: Arc::new(manifest), at_ms })
+        Ok(RestorePoint {
+            store: store.clone(),
+            key,
+            manifest: Arc::new(manifest),
+            at_ms,
+            changes_bytes: Arc::default(),
+        })
     }
 
     /// Returns the approximate size of the table's items in bytes.

@@ -30,7 +30,7 @@ impl Fixture {
     }
 
     fn report(&mut self, partition: PartitionId, items: u64, is_complete: bool) -> bool {
-        let build = Build { is_complete, items, bytes: 10 * items, replacements: 0 };
+        let build = Build { is_complete, items, bytes: 10 * items, ..Build::default() };
         self.build(BuildChange::Report { partition, build, bytes_expected: 1_000 })
     }
 

@@ -12,7 +12,7 @@ use futures::{
 };
 use stator_archive::{FoldMode, ItemChange, PartitionRange, Segment, Sorter, decode_changes};
 use stator_environment::Priority;
-use std::{cmp::Reverse, io};
+use std::{cmp::Reverse, io, sync::atomic::Ordering};
 
 /// The most segments that are fetched at a time. If they are large, they are limited to the size of four full files.
 const CONCURRENT_READS_MAX: u64 = 16;
@@ -115,7 +115,9 @@ pub(crate) fn fetch_segments(
     let largest_bytes = segments.iter().map(|segment| segment.file.bytes).fold(1, u64::max);
     let concurrency = (file_bytes.saturating_mul(4) / largest_bytes).clamp(2, CONCURRENT_READS_MAX);
     let (store, folder) = (point.store.clone(), point.manifest.folder());
+    let changes_bytes = point.changes_bytes.clone();
     let fetch = move |segment: Segment| {
+        changes_bytes.fetch_add(segment.file.bytes, Ordering::Relaxed);
         let (store, label) = (store.clone(), folder.segment(partition, segment.span()));
         async move { store.fetch(label, segment.file).await }
     };

@@ -31,7 +31,7 @@ use stator_rows::bulk::BulkRows;
 use std::{
     collections::BTreeMap,
     ops::RangeInclusive,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 use tokio::sync::{MutexGuard, mpsc};
@@ -39,6 +39,8 @@ use tokio::sync::{MutexGuard, mpsc};
 /// Maximum number of batches that are read ahead. They equal one archive file, so that fetching and verifying the next
 /// file overlaps with writing.
 const READ_AHEAD_BATCHES_MAX: usize = 8;
+/// How often a builder that waits for items reports how much it has read, so that it does not count as stalled.
+const SORT_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets a node build one partition of a table at a time, which bounds its memory.
@@ -158,6 +160,7 @@ impl Builder {
         let (node, archive) = (&self.restores.0.node, &self.restores.0.archive);
         let (environment, settings) = (node.environment(), &archive.settings);
         let (last, bytes_expected) = (replica.span().last.token().0, point.items_bytes());
+        let changes_bytes = &*point.changes_bytes;
         let (sender, mut batches) = mpsc::channel(READ_AHEAD_BATCHES_MAX);
         let read = async move {
             while let Some(batch) = items.next(last).await? {
@@ -171,7 +174,13 @@ impl Builder {
             let (own, table, limits) = (replica.clone(), table.clone(), settings.clone());
             let mut writer = archive.store.blocking(move || FileWriter::new(own, table, &limits)).await??;
             let mut saved_at = environment.clock.elapsed();
-            while let Some(batch) = batches.recv().await {
+            loop {
+                let Some(received) = environment.timeout(SORT_REPORT_INTERVAL, batches.recv()).await else {
+                    let build = Build { changes_bytes: changes_bytes.load(Ordering::Relaxed), ..writer.progress };
+                    drop(self.report(replica, build, bytes_expected).await);
+                    continue;
+                };
+                let Some(batch) = received else { break };
                 node.requests().idle(environment, IDLE_WAIT_TIMEOUT).await;
                 let bytes;
                 (writer, bytes) =

@@ -52,7 +52,8 @@ impl Restores {
             if unfinished == 0 {
                 return Ok(Some(items));
             }
-            if progress.replace((items, unfinished)) != Some((items, unfinished)) {
+            let reached = (items, builds.values().map(|build| build.changes_bytes).sum::<u64>(), unfinished);
+            if progress.replace(reached) != Some(reached) {
                 progressed_at = now;
             } else if now >= progressed_at + self.0.archive.settings.stall_timeout {
                 self.abort(table, restore, &ArchiveError::NotYet(STALLED)).await;
