@@ -76,7 +76,9 @@ impl Uploader {
             let outcomes = if is_allowed { self.upload_all().await } else { Vec::new() };
             let failure = outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).find(|it| it.is_archive_fault());
             failure.into_iter().for_each(|error| self.archive.record_failure(error));
-            stream_quota::set_archiving(&self.node, is_allowed && failure.is_none());
+            // An archive that is slower than the writes does not keep the records from reaching the quota.
+            let is_behind = outcomes.iter().any(|outcome| matches!(outcome, Ok(true)));
+            stream_quota::set_archiving(&self.node, is_allowed && failure.is_none() && !is_behind);
             let delays = outcomes.iter().map(|outcome| match outcome {
                 Ok(true) => Duration::ZERO,
                 Err(error) if !error.is_archive_fault() => RETRY_DELAY,
