@@ -114,7 +114,7 @@ class Migration:
             paths = (self.folder / ".local/state/stator/migrations").glob("*.json")
             return next(filter(predicate, (json.loads(path.read_text()) for path in paths)), None)
 
-        return wait_until(saved, 90, "the checkpoint")
+        return wait_until(saved, 180, "the checkpoint")
 
     def kill(self):
         for process in self.processes:
@@ -193,6 +193,7 @@ def test_migration_from_moto_under_writes_copies_items_and_indexes(moto, migrati
     assert ttl["TimeToLiveStatus"] == "DISABLED"
 
 
+@pytest.mark.slow
 @on_one_node
 def test_migration_killed_during_copy_and_during_stream_resumes(other_node, migration_from, table_name):
     source = Source(other_node.endpoint)

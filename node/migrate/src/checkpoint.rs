@@ -26,6 +26,8 @@ pub struct Checkpoint {
     /// The records before `stream` that have not been applied. `None` once records are applied directly.
     pub spool: Option<Extent>,
     pub uncertain: UncertainKeys,
+    /// When a process that went on writing saved this, in milliseconds since 1970. `uncertain` lacks its last writes.
+    pub running_ms: Option<u64>,
     /// The point in time of the export that is copied, or `None` for a scan.
     pub export_ms: Option<u64>,
     pub segments: Vec<Segment>,

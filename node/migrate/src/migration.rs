@@ -11,11 +11,11 @@ use crate::{
     shards::{HOUR_MS, RETENTION_MS},
     spool::{self, Spool},
     table::CONCURRENT_WRITES_MAX,
-    uncertain::UncertainWrites,
+    uncertain::{LATE_WRITE_DELAY_MAX, UncertainWrites},
 };
 use futures::future::try_join_all;
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
@@ -100,6 +100,10 @@ pub struct Migration<C> {
     checking: Mutex<()>,
     /// When this process began, and how many items had been copied by then.
     started: (Instant, u64),
+    /// How long [`Migration::run`] waits first, because the last writes of a killed process may still arrive.
+    pub delay_after_crash: Duration,
+    /// Whether that delay has passed.
+    is_writing: Cell<bool>,
     /// Whether the migration continues from a checkpoint.
     pub is_resumed: bool,
 }
@@ -129,6 +133,8 @@ impl<C: Client> Migration<C> {
         spool::remove_abandoned(&options.checkpoint_folder);
         let spool = Spool::open(&file.path, checkpoint.spool.as_ref(), options.free_bytes)?;
         let uncertain = UncertainWrites::new(&description.key_names, options.clock, checkpoint.uncertain.clone());
+        let age = |saved_ms| Duration::from_millis((options.clock)().saturating_sub(saved_ms));
+        let delay = checkpoint.running_ms.map(|ms| (SAVE_INTERVAL + LATE_WRITE_DELAY_MAX).saturating_sub(age(ms)));
         let migration = Migration {
             source,
             target,
@@ -142,6 +148,8 @@ impl<C: Client> Migration<C> {
             spool,
             uncertain,
             checking: Mutex::new(()),
+            delay_after_crash: delay.unwrap_or_default(),
+            is_writing: Cell::new(false),
             is_resumed,
         };
         migration.check().await.inspect_err(|error| migration.spool.remove_after(error))?;
@@ -182,6 +190,9 @@ impl<C: Client> Migration<C> {
     ///
     /// The future may be dropped at any time. Call [`Migration::save`] afterwards to keep the latest progress.
     pub async fn run(&self, import: impl Future<Output = Result<u64, Error>>) -> Result<(), Error> {
+        sleep(self.delay_after_crash).await;
+        self.is_writing.set(true);
+        self.save_progress()?;
         let work = async {
             self.copy(import).await?;
             if self.options.copy_only {
@@ -223,6 +234,9 @@ impl<C: Client> Migration<C> {
     fn save_with(&self, waiting_min: Duration) -> Result<(), Error> {
         let mut checkpoint = self.checkpoint.borrow_mut();
         checkpoint.uncertain = self.uncertain.to_save(waiting_min);
+        if self.is_writing.get() {
+            checkpoint.running_ms = (!waiting_min.is_zero()).then(self.options.clock);
+        }
         checkpoint.spool.iter().try_for_each(|extent| self.spool.sync(extent))?;
         self.file.save(&checkpoint)?;
         self.spool.release(checkpoint.spool.as_ref())

@@ -139,6 +139,7 @@ pub async fn start<C: Client>(
         spool: stream.as_ref().map(|stream| Extent::new(stream.read_until_ms())),
         stream,
         uncertain: UncertainKeys::new(),
+        running_ms: None,
         export_ms: options.export.as_ref().map(|export| export.time_ms),
         segments: vec![Segment::default(); options.segments],
         is_copied: false,

@@ -36,6 +36,26 @@ async fn failed_write_is_corrected_after_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn write_that_no_checkpoint_has_when_the_migration_is_killed_is_corrected() {
+    let fixture = Fixture::new(0);
+    let migration = fixture.open().await.unwrap();
+    fixture.source.put(0, 1);
+    let kill = async {
+        while fixture.target.requests("BatchWriteItem").is_empty() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = kill => {}
+        result = run(&migration) => panic!("the migration ended: {result:?}"),
+    }
+    drop(migration);
+    tokio::join!(fixture.run(), delete_and_repeat_first_write(&fixture)).0.unwrap();
+    fixture.assert_equal();
+}
+
+#[tokio::test(start_paused = true)]
 async fn write_that_has_no_response_when_the_migration_is_interrupted_is_corrected() {
     let fixture = Fixture::new(1);
     let migration = fixture.open().await.unwrap();

@@ -20,6 +20,10 @@ pub fn print_plan(migration: &Migration<HttpsClient>, settings_not_copied: &[Str
     if let Some(folder) = migration.spool_path() {
         output::line(&format!("Spool for the changes during the copy: {}", text::path(folder)));
     }
+    if !migration.delay_after_crash.is_zero() {
+        let delay = duration(migration.delay_after_crash);
+        output::line(&format!("Waiting {delay}, because writes of the killed run may still reach the target"));
+    }
     output::line("Not copied; set these up at the cut-over:");
     settings_not_copied.iter().for_each(|setting| output::line(&format!("  {setting}")));
 }
