@@ -63,7 +63,9 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Reserves disk space for replacing the state with a snapshot of about `bytes`, or returns `None` if it needs no
     /// reservation. [`DiskError::Full`] refuses the snapshot while the old state is still there. Blocks on the disk.
-    fn reserve(&self, _bytes: u64) -> Result<Option<Reservation>, DiskError> {
+    ///
+    /// `is_discarded` means that the replica is a voter without state, so the snapshot brings back what the disk had.
+    fn reserve(&self, _bytes: u64, _is_discarded: bool) -> Result<Option<Reservation>, DiskError> {
         Ok(None)
     }
 

@@ -82,6 +82,16 @@ impl Space {
         Ok(Reservation { space: self.clone(), left: Mutex::new(left), may_use_reserve: is_negligible })
     }
 
+    /// Reserves space for about `bytes` of files that take the place of others, which RocksDB frees only later.
+    ///
+    /// # Errors
+    /// [`DiskError::Full`] if they do not fit above half of the reserve and the other reservations.
+    pub fn reserve_replacement(self: &Arc<Self>, bytes: u64) -> Result<Reservation, DiskError> {
+        let needed = |space: FreeSpace| (space.reserve_bytes / 2 + self.reserved_bytes()).saturating_add(bytes);
+        let fits = bytes == 0 || self.measure().is_none_or(|space| needed(space) <= space.free_bytes);
+        if fits { self.reserve(bytes, bytes) } else { Err(FULL) }
+    }
+
     /// Returns an empty reservation, for work of an unknown size.
     pub fn reserve_as_written(self: &Arc<Self>) -> Reservation {
         Reservation { space: self.clone(), left: Mutex::new(0), may_use_reserve: false }
@@ -132,6 +142,12 @@ mod tests {
         let free = Arc::new(Mutex::new(free_bytes));
         let measured = free.clone();
         (Space::new(move || Some(FreeSpace { free_bytes: *measured.lock(), reserve_bytes: 4_096 })), free)
+    }
+
+    #[test]
+    fn replacement_may_use_half_of_the_reserve() {
+        let (space, _) = disk(4_100);
+        assert_eq!([2_052, 2_053].map(|bytes| space.reserve_replacement(bytes).is_ok()), [true, false]);
     }
 
     #[test]

@@ -201,9 +201,12 @@ impl StateMachine for PartitionStateMachine {
         }))
     }
 
-    fn reserve(&self, bytes: u64) -> Result<Option<Reservation>, DiskError> {
+    fn reserve(&self, bytes: u64, is_discarded: bool) -> Result<Option<Reservation>, DiskError> {
         let rows = &*self.shared.rows;
-        rows.space().reserve(bytes, snapshot::size(rows, &self.shared.every_range())).map(Some)
+        match rows.space().reserve(bytes, snapshot::size(rows, &self.shared.every_range())) {
+            Err(_) if is_discarded => rows.space().reserve_replacement(bytes).map(Some),
+            reserved => reserved.map(Some),
+        }
     }
 
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError> {

@@ -35,7 +35,7 @@ impl Disk {
         for (bytes, partition, range) in sized {
             let is_only_copy = catalog.partition(partition).is_some_and(|it| it.members.len() == 1);
             let fits = (is_only_copy || total + bytes <= REWRITE_BYTES_MAX)
-                && (bytes == 0 || rows.space().reserve(total + bytes, 0).is_ok());
+                && (bytes == 0 || rows.space().reserve_replacement(total + bytes).is_ok());
             let scan = || rows.view()?.scan_uncached(file.family, &range, &mut |_, _| ControlFlow::Continue(()));
             match (fits && !affected.contains(&partition)).then(scan) {
                 Some(Ok(())) => total += bytes,
@@ -55,7 +55,8 @@ impl Disk {
     ) -> Result<Vec<KeyRange>, DiskError> {
         let (rows, mut kept) = (&self.host.deps.rows, self.owned_ranges(file));
         kept.retain(|(partition, _)| *partition == PartitionId::CATALOG || !affected.contains(partition));
-        let _reservation = rows.space().reserve(kept.iter().map(|(_, it)| rows.size(file.family, it)).sum(), 0)?;
+        let bytes = kept.iter().map(|(_, range)| rows.size(file.family, range)).sum();
+        let _reservation = rows.space().reserve_replacement(bytes)?;
         for (count, (partition, range)) in (1..).zip(&kept) {
             match affected.contains(partition) {
                 true => self.rewrite_catalog_from_memory()?,

@@ -3,7 +3,7 @@
 use super::CHUNK_TIMEOUT;
 use crate::{
     Applied, ConsensusError, LogPosition, SnapshotSink,
-    encoding::{VoteRecord, encode},
+    encoding::{VoteRecord, decode_membership, encode},
     log_store::LogSummary,
     node::Node,
     replica::{Core, Replica},
@@ -157,8 +157,10 @@ async fn start_install(
     if !head_is_valid(&head) {
         return Err("the snapshot has an invalid membership record".to_owned());
     }
+    let is_voter = decode_membership(&head.membership).is_ok_and(|it| it.voter_ids().any(|id| id == replica.id.0));
+    let is_discarded = is_voter && replica.is_installing();
     let (log, state) = (replica.log(), replica.state.clone());
-    let reserved = blocking(replica, move || state.reserve(head.bytes)).await;
+    let reserved = blocking(replica, move || state.reserve(head.bytes, is_discarded)).await;
     let reservation = reserved.map_err(|error| fail_installation(replica, &error))?;
     // The replica may have voted or purged entries since the offer's check.
     let is_needed = |stored: LogSummary| {

@@ -2,7 +2,7 @@
 
 use crate::{conflicts::Conflict, messages::Answer, service::RegionService};
 use futures::future::join_all;
-use stator_catalog::{GlobalTable, KeySpan, ReplicaStatus, TableDescription};
+use stator_catalog::{GlobalTable, KeySpan, ReplicaStatus, TableDescription, global_table::is_backfilling};
 use stator_cluster::Deadline;
 use stator_commands::{
     Refusal,
@@ -65,7 +65,7 @@ impl RegionService {
                 }
                 // The partition was split or merged. When the items arrive again, the router knows its successors.
                 Err(Refusal::Retired { .. }) => busy.extend(&part.indexes),
-                Err(refusal @ (Refusal::StreamFull | Refusal::ChangeLogFull)) => {
+                Err(refusal @ (Refusal::StreamFull | Refusal::ChangeLogFull | Refusal::DiskFull(_))) => {
                     busy.extend(&part.indexes);
                     limit = Some(refusal.to_string());
                 }
@@ -106,6 +106,14 @@ impl RegionService {
         catalog.table_by_id(id).cloned()
     }
 
+    /// Refuses items for a replica that is being created while a node lacks room, because that is background work.
+    fn check_room_for_copy(&self, table: TableId, partition: PartitionId) -> Result<(), Refusal> {
+        let catalog = self.node.catalog();
+        let copied = catalog.partition(partition).filter(|_| is_backfilling(&catalog, table));
+        let full = copied.and_then(|partition| self.node.impairments.member_without_room(&partition.members));
+        full.map_or(Ok(()), |node| Err(Refusal::DiskFull(node)))
+    }
+
     /// Groups items by partition, in batches that each fit in one command. Returns `None` if the table is gone.
     fn split_by_partition(
         &self,
@@ -134,6 +142,7 @@ impl RegionService {
         part: &PartitionBatch,
         deadline: Deadline,
     ) -> Result<Vec<u32>, Refusal> {
+        self.check_room_for_copy(table.id, partition)?;
         let merge = Merge { items: part.items.clone() };
         let merged = self.partition_client.ask_partition(partition, merge, deadline).await?;
         let MergeReply { busy, conflicts, replayed } = merged;

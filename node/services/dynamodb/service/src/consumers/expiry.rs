@@ -220,17 +220,11 @@ impl Expiry {
     }
 
     /// Adds existing items to the index by expiry time, page by page, resuming from the position saved in the
-    /// partition.
+    /// partition. Unlike other backfills it does not wait for disk space, because expiry is what frees some.
     async fn backfill(&self, replica: &Replica) -> Result<(), Refusal> {
         let environment = self.node.environment();
         loop {
             let started = environment.clock.elapsed();
-            let catalog = self.node.catalog();
-            let members = catalog.partition(replica.description().id).map(|partition| &partition.members[..]);
-            if let Some(node) = self.node.impairments.member_without_room(members.unwrap_or_default()) {
-                tracing::warn!(%node, "the backfill of an expiry index waits for disk space");
-                return Err(Refusal::DiskFull(node));
-            }
             let page = replica.ask(ReadUnindexed).await?;
             let is_last = page.backfill == Backfill::Done;
             replica.ask(IndexExpiries(*page)).await?;

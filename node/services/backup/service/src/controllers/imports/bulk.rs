@@ -140,6 +140,10 @@ impl BulkSink<'_> {
     async fn put(&self, worker: &Worker, mut put: Put) -> Result<PutOutcome, Refusal> {
         put.options.old_item_on_failure = self.job.request.settings.output.has_failed_conditions;
         let (partition_client, position) = (worker.shared.node.partition_client(), put.key.position());
+        let members = partition_client.partition_of(self.job.table, position).map(|it| it.members.clone());
+        if let Some(node) = worker.shared.node.impairments.member_without_room(&members.unwrap_or_default()) {
+            return Err(Refusal::DiskFull(node));
+        }
         match partition_client
             .submit(self.job.table, position, Command::Put(put), Consistency::Strong, worker.deadline())
             .await
