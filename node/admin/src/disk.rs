@@ -2,7 +2,7 @@
 
 use crate::status::table_name;
 use stator_admin_common::{Size, text};
-use stator_catalog::{Catalog, cluster::format_nodes};
+use stator_catalog::{Catalog, cluster::format_nodes, voters};
 use stator_cluster::{
     balance::{NodeLoss, SpaceStatus},
     disk::{Damage, DiskStatus},
@@ -41,12 +41,21 @@ fn damage_warning(node: NodeId, damage: &Damage, catalog: &Catalog) -> Option<St
         return damage.error.as_ref().map(|error| format!("the damaged {file} cannot be removed: {error}"));
     }
     let partitions = damage.without_copy.iter().filter_map(|id| catalog.partition(*id));
+    let advice = match partitions.clone().any(|it| it.members.len() > 1 && voters(&it.members).count() == 1) {
+        true => {
+            "and the other node's copy does not vote: requests for the damaged rows fail. Stop this node, and run \
+             `stator recover` on the other"
+        }
+        false => {
+            "and no live node has an intact copy: requests for the damaged rows fail. Start the other nodes, or \
+             restore the table from a backup and delete this one"
+        }
+    };
     let names = partitions.map(|partition| table_name(catalog, partition.table));
     let names: BTreeSet<String> =
         names.map(|name| if name.is_empty() { "(deleted)".to_owned() } else { name }).collect();
     Some(format!(
-        "table {} needs the damaged {file}, and no live node has an intact copy: requests for the damaged rows fail. \
-         Start the other nodes, or restore the table from a backup and delete this one. {RUNBOOK}#damaged-files",
+        "table {} needs the damaged {file}, {advice}. {RUNBOOK}#damaged-files",
         Vec::from_iter(names).join(", ")
     ))
 }

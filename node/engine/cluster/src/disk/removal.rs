@@ -3,6 +3,7 @@
 
 use super::Disk;
 use crate::catalog::{self, CatalogStateMachine};
+use stator_catalog::voters;
 use stator_environment::{DamagedFile, DiskError, Family, KeyRange, WriteBatch};
 use stator_item::PartitionId;
 use stator_replica::DiscardedReplica;
@@ -33,7 +34,7 @@ impl Disk {
         sized.sort_by_key(|(bytes, ..)| *bytes);
         let (mut affected, mut total) = (BTreeSet::new(), 0);
         for (bytes, partition, range) in sized {
-            let is_only_copy = catalog.partition(partition).is_some_and(|it| it.members.len() == 1);
+            let is_only_copy = catalog.partition(partition).is_some_and(|it| voters(&it.members).count() == 1);
             let fits = (is_only_copy || total + bytes <= REWRITE_BYTES_MAX)
                 && (bytes == 0 || rows.space().reserve_replacement(total + bytes).is_ok());
             let scan = || rows.view()?.scan_uncached(file.family, &range, &mut |_, _| ControlFlow::Continue(()));
