@@ -72,7 +72,7 @@ impl Requests {
     }
 
     /// Expires the intervals that ended by `before_ms`. Once that has begun in the current generation, new tokens go to
-    /// an empty one.
+    /// an empty one, or else replace one that would not expire for long.
     pub fn forget(&mut self, before_ms: u64, at: &mut ApplyContext<'_>) {
         let (table, span, mut is_current_expiring) = (at.progress.table, at.progress.span, false);
         for (number, intervals) in self.intervals.iter_mut().enumerate() {
@@ -83,8 +83,21 @@ impl Requests {
                 at.delete_items(span.bounds(table, REQUEST_TOKENS[number]));
             }
         }
-        if is_current_expiring && let Some(empty) = self.intervals.iter().position(BTreeSet::is_empty) {
-            self.current = empty;
+        // Only a clock that was ahead can have written these. Their ten minutes have passed, as those of the current
+        // generation have.
+        let is_ahead = |intervals: &BTreeSet<u64>| {
+            intervals
+                .first()
+                .is_some_and(|first| first * INTERVAL_MS > before_ms.saturating_add(2 * REQUEST_AGE_MS_MAX))
+        };
+        let ahead =
+            (0..self.intervals.len()).find(|number| *number != self.current && is_ahead(&self.intervals[*number]));
+        let next = self.intervals.iter().position(BTreeSet::is_empty).or(ahead);
+        if let Some(next) = next.filter(|_| is_current_expiring) {
+            if !std::mem::take(&mut self.intervals[next]).is_empty() {
+                at.delete_items(span.bounds(table, REQUEST_TOKENS[next]));
+            }
+            self.current = next;
         }
         self.write_row(at);
     }

@@ -115,13 +115,14 @@ fn clean_up(leader: &mut Leader) {
 #[test]
 fn request_token_expires_after_ten_minutes_and_its_row_is_deleted_within_twenty() {
     const MINUTE_MS: u64 = 60_000;
-    // A token from a clock that was a day ahead must not keep the rows of later ones.
-    for has_jumped in [false, true] {
+    // Tokens from a clock that was a day ahead must not keep the rows of later ones, even if they fill two generations.
+    for minutes_ahead in [0, 1, 15] {
         let mut leader = Leader::of(table(false, false));
         let delete = |minute: u64| one(&["delete a=1"], request(&minute.to_string(), 1));
-        if has_jumped {
-            leader.now_ms = 1_440 * MINUTE_MS;
-            leader.write(&delete(1_440)).unwrap();
+        for minute in 1_440..1_440 + minutes_ahead {
+            leader.now_ms = minute * MINUTE_MS;
+            clean_up(&mut leader);
+            leader.write(&delete(minute)).unwrap();
         }
         for minute in 0..60 {
             leader.now_ms = 1_000 + minute * MINUTE_MS;
@@ -132,7 +133,10 @@ fn request_token_expires_after_ten_minutes_and_its_row_is_deleted_within_twenty(
                 leader.discard_in_flight();
                 assert_eq!(is_known, minute - earlier <= 10, "token of minute {earlier} in minute {minute}");
             }
-            assert!(token_rows(&leader) <= if has_jumped { 34 } else { 22 }, "in minute {minute}");
+            assert!(
+                token_rows(&leader) <= if minutes_ahead > 0 { 33 + minutes_ahead as usize } else { 22 },
+                "in minute {minute}"
+            );
         }
         leader.now_ms = 1_500 * MINUTE_MS;
         clean_up(&mut leader);
