@@ -38,7 +38,8 @@ proptest! {
             let start = query.keys().query_start().unwrap();
             let first = cuts.iter().rfind(|cut| position(**cut) <= start);
             let next = cuts.iter().find(|cut| position(**cut) > start);
-            let is_touched = first.is_none_or(|first| first <= selected.end())
+            // The position of an excluded bound counts, because longer keys can share one.
+            let is_touched = first.is_none_or(|first| first - 1 <= *selected.end())
                 && next.is_none_or(|next| next >= selected.start());
             prop_assert!(is_touched || query.after.is_some());
             leader.replica.state.progress.span = KeySpan {
