@@ -1,8 +1,10 @@
-"""Damaged files, and flushes that hang, with RocksDB in real processes. See docs/design/disks.md."""
+"""Damaged files, little space, and flushes that hang, with RocksDB in real processes. See docs/design/disks.md."""
 
 import base64
 import os
+import shutil
 import subprocess
+import time
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
@@ -11,6 +13,8 @@ import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
 from host_faults import Disk
+from region import Region
+from test_global_tables import AWAY
 from test_removing import is_healthy, run
 
 pytestmark = pytest.mark.slow
@@ -162,6 +166,45 @@ def test_single_node_that_cannot_open_its_data_exits_and_keeps_it(unstarted):
         flip_bit(file, offset)
     node.start().wait_ready()
     assert len(scan(unstarted.client(), "orders", ConsistentRead=True)) == 1
+
+
+def without_room(folder):
+    """Returns options with which clients can write, while background work would use the margin above the reserve."""
+    return "--disk-reserve", f"{shutil.disk_usage(folder).free * 82 // 100 >> 20}MiB"
+
+
+def test_items_expire_although_background_work_has_no_room(tmp_path, request):
+    cluster = clusters.started_nodes(tmp_path, 1, *without_room(tmp_path))
+    request.addfinalizer(cluster.kill)
+    client = clusters.start(cluster).client()
+    create_table(client, "orders")
+    client.put_item(TableName="orders", Item=key(1) | {"expires": {"N": str(int(time.time()) - 60)}})
+    specification = {"Enabled": True, "AttributeName": "expires"}
+    client.update_time_to_live(TableName="orders", TimeToLiveSpecification=specification)
+    wait_until(lambda: not scan(client, "orders"), description="the expiry")
+
+
+def test_first_copy_to_a_region_waits_until_background_work_has_room(tmp_path_factory, request):
+    folder = tmp_path_factory.mktemp(AWAY)
+    home, away = Region(tmp_path_factory.mktemp("home"), clusters.REGION), Region(folder, AWAY, *without_room(folder))
+    for region in (home, away):
+        request.addfinalizer(region.cluster.kill)
+        clusters.start(region.cluster)
+    home.link(away)
+    home.wait_for_links(eu_west_1=True)
+    client = home.cluster.client()
+    create_table(client, "orders")
+    put(client, "orders", 1, 1)
+    client.update_table(TableName="orders", ReplicaUpdates=[{"Create": {"RegionName": AWAY}}])
+    states = lambda: [one["ReplicaStatus"] for one in client.describe_table(TableName="orders")["Table"]["Replicas"]]
+    wait_until(lambda: any("disk" in text for text in home.node.status()["warnings"]), 180, "the reason in the status")
+    assert states() == ["CREATING"]
+
+    away.node.stop()
+    away.node.arguments[away.node.arguments.index("--disk-reserve") + 1] = "64MiB"
+    away.node.start().wait_ready()
+    wait_until(lambda: states() == ["ACTIVE"], description="the replica")
+    assert scan(away.cluster.client(), "orders") == scan(client, "orders")
 
 
 @pytest.mark.parametrize("unstarted", [1], indirect=True)

@@ -1,5 +1,6 @@
 """The partitions of restored tables, and the bytes that a restore reads: docs/design/archive.md."""
 
+import json
 import os
 
 import pytest
@@ -49,3 +50,23 @@ def test_restore_into_more_partitions_reads_changes_that_exceed_its_memory_once(
     assert cluster.metric("stator_archive_sorted_bytes_total") > 60 << 20
     assert items(client, f"{table_name}-back") == items(client, table_name)
     cluster.kill()
+
+
+@pytest.mark.slow
+def test_backup_of_a_recovery_chain_merges_the_small_segments_that_it_keeps(tmp_path, table_name, request):
+    archive = tmp_path / "archive"
+    cluster = clusters.started_nodes(tmp_path, 1, "--archive", str(archive), "--partitions", "1")
+    request.addfinalizer(cluster.kill)
+    (node,), client = clusters.start(cluster).nodes, cluster.client()
+    create_table(client, table_name)
+    recover(client, table_name)
+    back_up(node, table_name)
+    for number in range(20):
+        fill(client, table_name, [number])
+        wait_archived(node, table_name, archive)
+    backup = back_up(node, table_name)
+
+    (path,) = archive.glob(f"manifests/*/*/backup-{backup}.json")
+    assert all(len(part["segments"]) <= 17 for part in json.loads(path.read_text().splitlines()[0])["parts"])
+    stator(node, "restore", table_name, "--backup", backup, "--to", f"{table_name}-back")
+    assert items(client, f"{table_name}-back") == items(client, table_name)

@@ -1,6 +1,7 @@
 """`stator tables split` and `stator tables merge`, and how `stator status` shows their results."""
 
 import json
+import subprocess
 
 import pytest
 
@@ -189,3 +190,13 @@ def test_merge_moves_partitions_together_and_a_split_names_a_dead_node(tmp_path)
         assert len(partitions(node, "spread")) == 1
     finally:
         cluster.kill()
+
+
+@pytest.mark.slow
+def test_more_than_sixteen_partitions_with_a_stream_merge_once_their_records_have_expired(tmp_path, request):
+    cluster = clusters.started_nodes(tmp_path, 1, "--partitions", "20", "--balance", "off", "--time-scale", "20000")
+    request.addfinalizer(cluster.kill)
+    (node,) = clusters.start(cluster).nodes
+    create_table(cluster.client(), "series", StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
+    merge = [node.binary, "tables", "merge", "series", "--count", "1", "--data", node.data]
+    wait_until(lambda: subprocess.run(merge, capture_output=True).returncode == 0, 180, "a single partition")
