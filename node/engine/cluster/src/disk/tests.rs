@@ -173,6 +173,24 @@ fn rebuilt_node_opens_no_former_replica_even_with_an_old_catalog_and_gets_new_on
 }
 
 #[test]
+fn node_whose_damaged_replica_is_closed_stops_for_a_rebuild_once_all_other_nodes_run() {
+    run_test(async |cluster| {
+        cluster.settings.rebuild_wait = 10 * SECOND;
+        let [table, _] = two_tables(cluster, &[1, 2, 3]).await;
+        cluster.kill(3);
+        let replica = cluster.node(2).host.replicas.write().remove(&cluster.partitions(table)[0]).unwrap();
+        replica.close().await;
+        damage_items(cluster, 2, table);
+        assert_eq!(items(cluster, 2), None);
+        sleep(20 * SECOND).await;
+        assert_eq!(*cluster.machines[&2].failure.borrow(), None);
+        cluster.start(3).await.unwrap();
+        let failure = || cluster.machines[&2].failure.borrow().clone();
+        wait_until("the stop", || failure().is_some_and(|reason| super::rebuild::is_damage(&reason))).await;
+    });
+}
+
+#[test]
 fn rebuild_is_refused_while_another_replica_of_a_partition_is_damaged() {
     run_test(async |cluster| {
         cluster.settings.rebuild_wait = super::rebuild::CONFIRMATION_TIMEOUT + 20 * SECOND;

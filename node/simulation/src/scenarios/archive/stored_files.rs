@@ -209,6 +209,20 @@ pub(crate) fn slow_restores(seed: u64) -> ScenarioResult {
         fixture.stores.heal();
         fixture.check_contents(&name.unwrap_or_default(), &[&fixture.items]).await?;
 
+        // A partition's first item comes after all its changes are read, which here takes longer than the timeout.
+        fixture.write(8 * KEYS).await?;
+        let (source, _) = fixture.point_in_time().await;
+        sleep(STALL_TIMEOUT).await;
+        let name = fixture.start_restore(&source).await?;
+        for _ in 0..8 {
+            fixture.stores.inject_faults(|call| call.key.contains("/log-").then_some(StoreFault::Stalled));
+            sleep(STALL_TIMEOUT / 4).await;
+            fixture.stores.heal();
+        }
+        let items = fixture.catalog().archive.restores.values().map(|one| one.progress.items).collect::<Vec<_>>();
+        ensure_eq("the items of the restore that reads its changes", items, vec![0])?;
+        fixture.check_contents(&name, &[&fixture.items]).await?;
+
         fixture.stores.inject_faults(|call| call.key.contains("/copy-").then_some(StoreFault::Unavailable));
         let took = restore_fails(fixture, &RestoreSource::Latest).await?;
         fixture.stores.heal();
