@@ -196,7 +196,8 @@ impl Balancer {
         // Successors inherit their predecessor's load until it is measured, or their nodes would seem to be idle.
         for id in Resizes(catalog).all_retired() {
             let Some(retired) = view.partitions.get_mut(&id) else { continue };
-            let PartitionStats { load: Load { reads, writes }, log, next_leader, cooldown, .. } = *retired;
+            let PartitionStats { load: Load { reads, writes }, log, next_leader, cooldown, .. } =
+                std::mem::take(retired);
             // The last report may still include the items, which belong to the successors now.
             *retired = PartitionStats { bytes: log.bytes, log, next_leader, cooldown, ..PartitionStats::default() };
             let successors = Resizes(catalog).successors(id);
@@ -246,7 +247,8 @@ impl Balancer {
             Move::Reverse { .. } => cooldown.retry = now + period,
             Move::Leader { reason: Reason::Load, .. } => cooldown.leader = now + period,
             Move::Exchange(exchange) => {
-                cooldown.replica = Some((exchange.to, now + period));
+                cooldown.replicas.retain(|(_, until)| now < *until);
+                cooldown.replicas.push((exchange.to, now + period));
                 stats.next_leader = exchange.interim_leader.map(|_| exchange.to);
                 if let Reason::Merge(other) = exchange.reason {
                     for id in [partition, other] {

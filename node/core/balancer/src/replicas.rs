@@ -2,7 +2,7 @@
 
 use crate::{
     Exchange, Move, Reason,
-    round::{Band, Group, MEASURES, Measure, Round},
+    round::{BAND, Band, Group, MEASURES, Measure, Round},
 };
 use stator_catalog::{Member, MembershipProposal, Role};
 use stator_item::{NodeId, PartitionId};
@@ -138,7 +138,7 @@ pub(crate) fn balance(round: &mut Round<'_>) {
     for measure in MEASURES {
         let Some(band) = round.target_band(measure) else { continue };
         let protected = MEASURES.into_iter().filter(|earlier| *earlier < measure);
-        let protected = protected.filter_map(|earlier| Some((earlier, round.band(earlier)?))).collect();
+        let protected = protected.filter_map(|earlier| Some((earlier, round.band(earlier)?.narrowed()))).collect();
         let goal = Goal { measure, band, protected };
         goal.pursue(round, true);
         // Zones can pin so much to some nodes that the others differ widely on one side of the mean. Even those out
@@ -156,7 +156,8 @@ pub(crate) fn balance(round: &mut Round<'_>) {
 struct Goal {
     measure: Measure,
     band: Band,
-    /// The measures of higher priority, out of whose bands no move may take a node.
+    /// The measures of higher priority, out of whose bands no move may take a node. These are the narrowed bands,
+    /// because any move makes the next round aim for them.
     protected: Vec<(Measure, Band)>,
 }
 
@@ -198,8 +199,8 @@ impl Goal {
     fn candidates(&self, round: &Round<'_>, from: NodeId) -> Vec<Candidate> {
         let (now, measure) = (round.view.now, self.measure as usize);
         let may_move = |group: &Group<'_>| {
-            let cooldown = group.stats.cooldown;
-            let has_just_arrived = cooldown.replica.is_some_and(|(node, until)| node == from && now < until);
+            let cooldown = &group.stats.cooldown;
+            let has_just_arrived = cooldown.replicas.iter().any(|(node, until)| *node == from && now < *until);
             group.id() != PartitionId::CATALOG
                 && !has_just_arrived
                 && cooldown.merge <= now
@@ -207,7 +208,10 @@ impl Goal {
         };
         let movable = round.nodes[from].groups.iter().filter(|at| may_move(&round.groups[**at]));
         let mut candidates: Vec<Candidate> = movable.map(|at| (round.groups[*at].amounts_on(from), *at)).collect();
-        candidates.retain(|(amounts, _)| amounts[measure] >= 1.0);
+        // Replicas below this amount together hold too little to bring the node into the band.
+        let source = &round.nodes[from];
+        let negligible = BAND / 2.0 * source.amounts[measure] / source.groups.len() as f64;
+        candidates.retain(|(amounts, _)| amounts[measure] >= negligible.max(1.0));
         candidates.sort_unstable_by_key(|(amounts, at)| {
             (Reverse(amounts[measure] as u64), amounts[Measure::Bytes as usize] as u64, *at)
         });

@@ -169,6 +169,13 @@ pub(crate) struct Band {
     pub high: f64,
 }
 
+impl Band {
+    /// Returns the band of half the width.
+    pub fn narrowed(self) -> Band {
+        Band { low: self.low.midpoint(self.mean), high: self.high.midpoint(self.mean), ..self }
+    }
+}
+
 /// A partition or the catalog's Raft group.
 #[derive(Clone, Copy)]
 pub(crate) struct Group<'a> {
@@ -350,8 +357,7 @@ impl<'a> Round<'a> {
 
     /// Returns the band into which the nodes are moved. See [`ClusterView::is_converging`].
     pub fn target_band(&self, measure: Measure) -> Option<Band> {
-        let narrow = |Band { low, mean, high }| Band { low: low.midpoint(mean), mean, high: high.midpoint(mean) };
-        self.band(measure).map(|band| if self.view.is_converging { narrow(band) } else { band })
+        self.band(measure).map(|band| if self.view.is_converging { band.narrowed() } else { band })
     }
 
     fn slots_of(&self, group: &Group<'_>) -> u32 {

@@ -52,10 +52,10 @@ pub(crate) struct PartitionStats {
 }
 
 /// Keeps the balancer from undoing or repeating its recent moves of one partition.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Cooldown {
-    /// The node that last received a replica, and the time until which it keeps that replica.
-    pub replica: Option<(NodeId, Duration)>,
+    /// The nodes that have recently received a replica, and the time until which each keeps it.
+    pub replicas: Vec<(NodeId, Duration)>,
     /// The time until which the leader stays.
     pub leader: Duration,
     /// The time until which no replica is moved for balance, because the partition is about to merge.

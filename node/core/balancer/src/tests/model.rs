@@ -138,6 +138,42 @@ fn cluster_that_grows_from_3_to_30_nodes_becomes_balanced_and_stays_still_despit
 }
 
 #[test]
+fn cluster_with_a_few_large_and_many_tiny_partitions_comes_to_rest() {
+    for (seed, zones) in (0..24).zip(["aaaa", "aaaaa", "aaaaaaa"].into_iter().cycle()) {
+        let mut model = Model::new(zones, 6, 4);
+        model.random = seed;
+        for (number, id) in model.partitions.clone().into_keys().enumerate() {
+            let bytes = model.vary(if number < 3 + seed as usize % 5 { 600 << 20 } else { 8 << 20 });
+            model.partitions.entry(id).and_modify(|state| *state = (Rates::default(), bytes, state.2));
+        }
+        let first_moves = model.run(ROUNDS_PER_HOUR / 2);
+        assert_eq!(model.run(ROUNDS_PER_HOUR / 2), 0, "seed {seed}, after {first_moves} moves");
+    }
+}
+
+#[test]
+fn replica_stays_on_its_new_node_although_another_of_its_partition_moves_later() {
+    let mut model = Model::new("aaa", 1, 12);
+    model.add_nodes("aaaaaa".chars());
+    let mut arrivals = BTreeSet::new();
+    for _ in 0..59 {
+        // Sizes that change in every round call for ever more moves.
+        for id in model.partitions.clone().into_keys() {
+            let bytes = model.vary(500 << 20);
+            model.partitions.entry(id).and_modify(|state| *state = (Rates::default(), bytes, state.2));
+        }
+        model.run(1);
+        for (id, plan) in model.catalog.plans() {
+            let nodes = |members: &[Member]| BTreeSet::from_iter(members.iter().map(|member| (id, member.node)));
+            let (old, new) = (nodes(&model.catalog.partition(id).unwrap().members), nodes(&plan.members));
+            assert!((&old - &new).is_disjoint(&arrivals), "{old:?} becomes {new:?}");
+            arrivals.extend(&new - &old);
+        }
+    }
+    assert!(arrivals.len() > 12);
+}
+
+#[test]
 fn silent_node_is_replaced_after_ten_minutes_and_filled_again_when_it_returns() {
     let mut model = Model::new("aaaa", 1, 12);
     model.stop(&[4]);

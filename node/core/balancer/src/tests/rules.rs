@@ -262,7 +262,7 @@ fn replica_move_takes_the_largest_partition_within_half_the_difference() {
     let cluster = || given("abcc", "123 123 123").with_mib(&[600, 400, 100]);
     assert_eq!(cluster().moves(), ["move 2 3>4 Size"]);
     let mut cooling = cluster();
-    cooling.stats(2).cooldown.replica = Some((NodeId(3), cooling.view.now + HOUR));
+    cooling.stats(2).cooldown.replicas = vec![(NodeId(3), cooling.view.now + HOUR)];
     assert_eq!(cooling.moves(), ["move 3 3>4 Size"]);
 }
 
