@@ -104,9 +104,12 @@ impl NodeSettings {
         settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
         settings.replica.read_threads_max = read_threads_max();
-        let half_of_disk = || Some(crate::resources::disk_space(&self.data)?.total_bytes / 2);
-        let stream_quota = self.tables.stream_quota.map(|quota| quota.0).or_else(half_of_disk);
-        settings.cluster.stream_quota_bytes = stream_quota.unwrap_or(settings.cluster.stream_quota_bytes);
+        if let Some(disk) = crate::resources::disk_space(&self.data) {
+            divide_disk(&mut settings, disk.total_bytes);
+        }
+        if let Some(quota) = self.tables.stream_quota {
+            settings.cluster.stream_quota_bytes = quota.0;
+        }
         settings.replica.throttling = self.tables.throttling;
         time_scale::shorten_jobs(&mut settings, self.time_scale());
         settings
@@ -143,6 +146,14 @@ impl NodeSettings {
     }
 }
 
+/// Sets the limits that are shares of the disk.
+fn divide_disk(settings: &mut AllSettings, total_bytes: u64) {
+    /// Even a purged log may have three segments.
+    const LOG_BYTES_MIN: u64 = 256 << 20;
+    settings.cluster.stream_quota_bytes = total_bytes / 2;
+    settings.consensus.log_bytes_max = (total_bytes / 8).max(LOG_BYTES_MIN).min(settings.consensus.log_bytes_max);
+}
+
 /// Adds the host names to which SDKs send StartSyncExecution and TestState. A name with a period gets none, because
 /// anybody may register `sync-example.com` and use it for DNS rebinding.
 fn with_sync_hosts(hosts: &[String]) -> Vec<String> {
@@ -172,4 +183,18 @@ pub struct JoinSettings {
     pub address: String,
     /// With `None`, a secret is obtained automatically if the contacted node runs on this machine as the same user.
     pub secret: Option<JoinSecret>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn raft_log_of_a_small_disk_is_limited_to_a_share_of_it() {
+        for (disk_gib, log_mib) in [(1, 256), (8, 1_024), (1_000, 4_096)] {
+            let mut settings = AllSettings::default();
+            divide_disk(&mut settings, disk_gib << 30);
+            assert_eq!(settings.consensus.log_bytes_max, log_mib << 20);
+        }
+    }
 }
