@@ -25,6 +25,7 @@ TREND_DAYS_MIN = 20
 
 class Run:
     def __init__(self, deployment, arguments):
+        self.folder = arguments.out
         self.deployment, self.days, self.rate = deployment, arguments.days, arguments.rate
         self.recovery_days = min(max(self.days // 4, 2), 35)
         self.samples, self.events, self.failures = [], [], []
@@ -89,6 +90,8 @@ class Run:
             day, seconds, last = self.day(), time.monotonic() - last, time.monotonic()
             measured = samples.measure(self.deployment, self.load.take_latencies(), seconds)
             self.samples += [samples.Sample(day, *one) for one in measured]
+            with (self.folder / "samples.csv").open("w", newline="") as file:
+                csv.writer(file).writerows([samples.Sample._fields, *self.samples])
 
     def _read_deliveries(self):
         while not self.load.stopping.wait(SAMPLE_SECONDS):
@@ -120,11 +123,9 @@ class Run:
         for text in checks.check_directories([*self.deployment.home.cluster.nodes, self.deployment.away.node]):
             self.fail(text)
 
-    def save(self, folder):
-        with (folder / "samples.csv").open("w", newline="") as file:
-            csv.writer(file).writerows([samples.Sample._fields, *self.samples])
+    def draw(self):
         title = f"{self.days} days in {self.days * DAY_SECONDS / 60:.0f} minutes, at {self.rate} writes a second"
-        plot.draw(folder / "endurance.svg", title, self.samples, self.events)
+        plot.draw(self.folder / "endurance.svg", title, self.samples, self.events)
 
 
 def main():
@@ -154,7 +155,7 @@ def main():
         try:
             run.execute()
         finally:
-            run.save(folder)
+            run.draw()
     finally:
         deployment.stop()
         shutil.rmtree(deployment.archive, ignore_errors=True)

@@ -26,6 +26,7 @@ def draw(path, title, samples, events):
             axes.set_title(quantity)
             axes.set(yscale="log") if quantity == LATENCY else axes.set_ylim(bottom=0)
             axes.yaxis.set_major_formatter("{x:,g}")
+            axes.yaxis.set_minor_formatter("")
             if axes.get_subplotspec().is_last_row():
                 axes.set_xlabel("Day")
         figure.legend(legend.values(), legend.keys(), loc="outside lower center", ncols=len(legend), frameon=False)
