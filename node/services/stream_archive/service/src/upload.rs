@@ -55,6 +55,12 @@ impl Plan {
     }
 }
 
+/// Whether the outcome of an upload shows that the archive takes the records as fast as they are written. One that is
+/// slower does not keep them from reaching the quota.
+fn keeps_up(outcome: &Result<bool, ArchiveError>) -> bool {
+    outcome.as_ref().map_or_else(|error| !error.is_archive_fault(), |has_more| !has_more)
+}
+
 impl Uploader {
     pub fn new(
         node: &Arc<Node>,
@@ -76,9 +82,7 @@ impl Uploader {
             let outcomes = if is_allowed { self.upload_all().await } else { Vec::new() };
             let failure = outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).find(|it| it.is_archive_fault());
             failure.into_iter().for_each(|error| self.archive.record_failure(error));
-            // An archive that is slower than the writes does not keep the records from reaching the quota.
-            let is_behind = outcomes.iter().any(|outcome| matches!(outcome, Ok(true)));
-            stream_quota::set_archiving(&self.node, is_allowed && failure.is_none() && !is_behind);
+            stream_quota::set_archiving(&self.node, is_allowed && outcomes.iter().all(keeps_up));
             let delays = outcomes.iter().map(|outcome| match outcome {
                 Ok(true) => Duration::ZERO,
                 Err(error) if !error.is_archive_fault() => RETRY_DELAY,
@@ -194,5 +198,11 @@ mod tests {
         assert_eq!(plan(&[119]), Some((100, false)));
         assert_eq!(plan(&[120]), Some((100, true)));
         assert_eq!(plan(&[1, 30]), Some((21, true)), "the segment ends with the first shard");
+    }
+
+    #[test]
+    fn archive_that_fails_or_leaves_segments_due_does_not_keep_up() {
+        let outcomes = [Ok(false), Err(ArchiveError::NotYet("no leader")), Ok(true), Err(ArchiveError::NotSet)];
+        assert_eq!(outcomes.each_ref().map(keeps_up), [true, true, false, false]);
     }
 }
