@@ -84,7 +84,7 @@ def test_full_quota_throttles_only_the_largest_stream_until_its_records_are_drop
     wait_until(lambda: cluster.metric("stator_streams_bytes") < MIB, description="the records to be dropped")
 
 
-def test_status_warns_before_the_quota_is_reached_and_the_balancer_counts_the_records(start):
+def test_status_warns_before_the_quota_until_the_stream_is_disabled_and_the_balancer_counts_the_records(start):
     cluster, client = start(1, "--stream-quota", "64MiB")
     (node,) = cluster.nodes
     create_table(client, "jobs", StreamSpecification=STREAM)
@@ -98,6 +98,8 @@ def test_status_warns_before_the_quota_is_reached_and_the_balancer_counts_the_re
     status = stator(node, "status", exits=DEGRADED)
     assert "node 1 will in about" in status and "table jobs has the most records" in status
     wait_until(lambda: node.ask("status")["balance"]["nodes"][0]["bytes"] > MIB, description="the balancer's size")
+    client.update_table(TableName="jobs", StreamSpecification={"StreamEnabled": False})
+    wait_until(lambda: cluster.metric("stator_streams_projected_bytes") < 64 * MIB, description="the forecast to end")
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ use crate::{
 };
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
+use stator_catalog::Catalog;
 use stator_environment::{Family, KeyRange, Register};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_replica::StreamArchive;
@@ -140,8 +141,10 @@ impl Monitor {
             }
             let now = environment.clock.elapsed();
             let forecast = host.balance.streams.retention.get().map(|retention| {
-                let rate = growth.update(&sizes, now, *retention);
-                let rate = if host.balance.streams.is_archiving.load(Ordering::Relaxed) { 0.0 } else { rate };
+                let catalog = host.client.copy.catalog();
+                let rate = growth.update(&sizes, now, *retention, |table| has_stream(&catalog, table));
+                let is_archiving = host.balance.streams.is_archiving.load(Ordering::Relaxed);
+                let rate = if is_archiving { forecast::Rate::default() } else { rate };
                 retention.forecast(&sizes, rate, host.settings.stream_quota_bytes, environment.clock.wall_ms())
             });
             self.publish(&sizes, forecast.unwrap_or_default());
@@ -170,7 +173,7 @@ impl Monitor {
         let (used_bytes, quota_bytes) = (by_table.values().sum(), host.settings.stream_quota_bytes);
         let catalog = host.client.copy.catalog();
         let mut full_streams = shares::tables_over_their_share(&by_table, quota_bytes);
-        full_streams.retain(|id| catalog.table_by_id(*id).is_some_and(|table| table.stream().is_some()));
+        full_streams.retain(|table| has_stream(&catalog, *table));
         for table in full_streams.difference(&host.balance.streams.full_on(host.node)) {
             let table = catalog.table_by_id(*table).map(|table| table.name.as_str());
             tracing::warn!(
@@ -227,6 +230,10 @@ impl Monitor {
             host.deps.environment.sleep(host.settings.measure_interval / 2).await;
         }
     }
+}
+
+fn has_stream(catalog: &Catalog, table: TableId) -> bool {
+    catalog.table_by_id(table).is_some_and(|table| table.stream().is_some())
 }
 
 fn set(gauge: &Gauge, value: u64) {

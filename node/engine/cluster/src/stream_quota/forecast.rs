@@ -2,10 +2,13 @@
 
 use crate::balance::sizes::{Measured, Sizes};
 use stator_commands::streams::LocalShard;
-use std::{sync::Arc, time::Duration};
+use stator_item::TableId;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The growth is averaged over this fraction of the retention, which is 15 minutes by default.
-const AVERAGE_DIVISOR: u32 = 96;
+const SUSTAINED_DIVISOR: u32 = 96;
+/// The same for the recent growth, which is that of 15 seconds by default.
+const RECENT_DIVISOR: u32 = 60 * SUSTAINED_DIVISOR;
 
 /// How long stream records stay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,8 +36,7 @@ impl Retention {
         closed_ms.saturating_add(self.after_closing.as_millis() as u64)
     }
 
-    /// `rate` is the growth in bytes per second.
-    pub(super) fn forecast(self, sizes: &Sizes, rate: f64, quota_bytes: u64, now_ms: u64) -> Forecast {
+    pub(super) fn forecast(self, sizes: &Sizes, rate: Rate, quota_bytes: u64, now_ms: u64) -> Forecast {
         let mut expiries = Vec::new();
         for measured in sizes.values() {
             let all_bytes = measured.shards.iter().map(|local| local.bytes).sum::<u64>().max(1);
@@ -44,7 +46,31 @@ impl Retention {
                 (left, ratio * local.bytes as f64)
             }));
         }
-        project(expiries, rate, quota_bytes as f64, self.after_closing / 2)
+        rate.project(expiries, quota_bytes as f64, self.after_closing / 2)
+    }
+}
+
+/// Two moving averages of the growth of stream records, in bytes per second.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rate {
+    sustained: f64,
+    recent: f64,
+}
+
+impl Rate {
+    fn add(&mut self, bytes: f64, elapsed: Duration, retention: Duration) {
+        for (average, divisor) in [(&mut self.sustained, SUSTAINED_DIVISOR), (&mut self.recent, RECENT_DIVISOR)] {
+            let weight = elapsed.div_duration_f64(retention / divisor).min(1.0);
+            *average += weight * (bytes / elapsed.as_secs_f64() - *average);
+        }
+    }
+
+    /// The sustained rate decides whether the quota is reached, so that a burst causes no warning. The higher rate
+    /// decides when, because the sustained one takes minutes to reach that of a new load.
+    fn project(self, expiries: Vec<(Duration, f64)>, quota_bytes: f64, horizon: Duration) -> Forecast {
+        let forecast = project(expiries.clone(), self.sustained, quota_bytes, horizon);
+        let soonest = |_| project(expiries, self.recent.max(self.sustained), quota_bytes, horizon).full_in;
+        Forecast { full_in: forecast.full_in.and_then(soonest), ..forecast }
     }
 }
 
@@ -65,28 +91,39 @@ fn project(mut expiries: Vec<(Duration, f64)>, rate: f64, quota_bytes: f64, hori
     forecast
 }
 
-/// The moving average of the rate at which writes add to a node's stream records.
+/// The rates at which writes add to a node's stream records.
 #[derive(Default)]
 pub(super) struct Growth {
-    bytes_per_second: f64,
+    by_table: BTreeMap<TableId, Rate>,
     last: Option<(Arc<Sizes>, Duration)>,
 }
 
 impl Growth {
-    /// Adds a measurement, and returns the average in bytes per second.
-    pub fn update(&mut self, sizes: &Arc<Sizes>, now: Duration, retention: Retention) -> f64 {
+    /// Adds a measurement, and returns the sum of the tables that still have a stream.
+    pub fn update(
+        &mut self,
+        sizes: &Arc<Sizes>,
+        now: Duration,
+        retention: Retention,
+        has_stream: impl Fn(TableId) -> bool,
+    ) -> Rate {
         if let Some((before, at)) = self.last.replace((sizes.clone(), now)).filter(|(_, at)| *at < now) {
+            let mut grown: BTreeMap<TableId, f64> = self.by_table.keys().map(|table| (*table, 0.0)).collect();
             // A replica that has just arrived, or whose oldest records have just left, shows no rate of writes.
             let first = |measured: &Measured| measured.shards.first().map(|local| local.first);
-            let grown = sizes.iter().filter_map(|(partition, after)| {
-                let before = before.get(partition).filter(|before| first(before) == first(after))?;
-                Some(after.size.stream_bytes as f64 - before.size.stream_bytes as f64)
-            });
-            let elapsed = now - at;
-            let weight = elapsed.div_duration_f64(retention.after_closing / AVERAGE_DIVISOR).min(1.0);
-            self.bytes_per_second += weight * (grown.sum::<f64>() / elapsed.as_secs_f64() - self.bytes_per_second);
+            for (partition, after) in sizes.iter() {
+                if let Some(before) = before.get(partition).filter(|before| first(before) == first(after)) {
+                    let bytes = after.size.stream_bytes as f64 - before.size.stream_bytes as f64;
+                    *grown.entry(after.table).or_default() += bytes;
+                }
+            }
+            for (table, bytes) in grown {
+                self.by_table.entry(table).or_default().add(bytes, now - at, retention.after_closing);
+            }
         }
-        self.bytes_per_second.max(0.0)
+        self.by_table.retain(|table, _| has_stream(*table));
+        let sum = |average: fn(&Rate) -> f64| self.by_table.values().map(average).sum::<f64>().max(0.0);
+        Rate { sustained: sum(|rate| rate.sustained), recent: sum(|rate| rate.recent) }
     }
 }
 
@@ -110,6 +147,17 @@ mod tests {
         assert_eq!(full_in_s(&[(20, 120_000.0)]), Some(0));
         let steady: Vec<_> = (1..=6).map(|number| (4 * number, 14_000.0)).collect();
         assert_eq!(full_in_s(&steady), None, "a steady load at 99% of the quota fits");
+    }
+
+    #[test]
+    fn new_load_is_extrapolated_at_its_own_rate_unless_it_was_a_short_burst() {
+        let full_in_s = |load_seconds, quota_bytes| {
+            let mut rate = Rate::default();
+            (0..load_seconds).for_each(|_| rate.add(1_000.0, Duration::from_secs(1), 24 * HOUR));
+            rate.project(Vec::new(), quota_bytes, 12 * HOUR).full_in.map(|left| left.as_secs())
+        };
+        assert!(matches!(full_in_s(60, 1e6), Some(1_000..1_100)));
+        assert_eq!(full_in_s(10, 1e6), None);
     }
 
     #[test]

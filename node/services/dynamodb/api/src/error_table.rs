@@ -216,7 +216,7 @@ impl From<Refusal> for ApiError {
             Refusal::ChangeLogFull => ApiError::Throttled(INDEX_PROVISIONED.into()),
             Refusal::StreamFull => ApiError::Throttled(
                 "The table's stream has reached its disk quota. Writes are accepted again as records expire after 24 \
-                 hours, or at once if the stream is disabled"
+                 hours, or at once if the stream is disabled. `stator status` has other remedies"
                     .into(),
             ),
             Refusal::NoSuchShard => {
