@@ -130,7 +130,7 @@ def test_table_with_five_replicas_and_its_index_survive_the_loss_of_any_two_node
     assert "3 or 5" in run(first, "tables", "replicas", "vital", 4, status=1)
     run(first, "tables", "replicas", "vital", 5)
     client.transact_write_items(TransactItems=[{"Put": {"TableName": "vital", "Item": item(0)}}])
-    wait_until(lambda: "another number" not in run(first, "tables", "replicas", "vital"), 120, "five replicas")
+    wait_until(lambda: "still to change" not in run(first, "tables", "replicas", "vital"), 120, "five replicas")
     run(first, "tables", "split", "vital")
 
     def is_complete():

@@ -15,6 +15,7 @@ const RUNBOOK: &str = "docs/operations/runbook.md";
 
 pub(super) fn describe(status: &DiskStatus) -> NodeDisk {
     NodeDisk {
+        has_forecast: status.has_forecast,
         full_in_seconds: status.full_in.map(|time| time.as_secs()),
         scrubbed_ms: status.scrubbed_ms,
         scrub_bytes_left: status.scrub_bytes_left,

@@ -43,7 +43,9 @@ pub(crate) fn warnings(catalog: &Catalog) -> Vec<String> {
     let lacking = tables_with_five_replicas(catalog)
         .filter(|table| voter_counts(catalog, table).any(|voters| voters < ReplicaCount::Five as usize));
     let warning = |name: &str| match has_nodes_for_five(catalog) {
-        true => format!("table {name} has fewer than five replicas: they are added once five nodes are up"),
+        true => format!(
+            "table {name} has fewer than five replicas: the others are being added, which needs five live nodes"
+        ),
         false => format!(
             "table {name} has fewer than five replicas: add storage nodes until there are five, or run `stator tables \
              replicas {name} 3`"

@@ -10,6 +10,7 @@ use crate::{
     output,
 };
 use serde_json::json;
+use stator_admin_common::text;
 use stator_proto::admin::{
     AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, DropStreamsRequest,
     ListTablesRequest, MergeTableRequest, PartitionKey, ResizeProgress, SetReplicaCountRequest, SplitTableRequest,
@@ -54,11 +55,17 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
             let reply = admin.set_replica_count(request).await.map_err(change_failed)?.into_inner();
             output::line(&format!("table {table} is set to {} replicas", reply.count));
             if reply.changing_partitions > 0 {
-                let count = reply.changing_partitions;
-                output::line(&format!("partitions with another number: {count}. See `stator status --partitions`"));
+                let partitions = text::counted(reply.changing_partitions, "partitions");
+                output::line(&format!("still to change: {partitions}. See `stator status --partitions`"));
             }
         }
-        TablesCommand::Split(arguments) => print_progress(admin.split_table(split_request(arguments)).await).await?,
+        TablesCommand::Split(arguments) => {
+            let has_key = !arguments.key.is_empty();
+            print_progress(admin.split_table(split_request(arguments)).await).await?;
+            if has_key {
+                output::line("The key's own items were not divided. A large or busy key splits by sort key by itself.");
+            }
+        }
         TablesCommand::Merge(arguments) => print_progress(admin.merge_table(merge_request(arguments)).await).await?,
     }
     Ok(())

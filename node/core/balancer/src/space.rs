@@ -61,7 +61,7 @@ pub struct SpaceStatus {
 /// Whether the replicas of any one node could be rebuilt on the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum NodeLoss {
-    /// A live node does not report its disk.
+    /// A live node does not report its disk, or they could if a node were not down already.
     #[default]
     Unknown,
     /// Every node already has a replica of every partition.
@@ -125,7 +125,8 @@ fn node_loss(round: &Round<'_>) -> NodeLoss {
     let worst = usable().map(|(id, _)| (unplaced_bytes(round, id, disks.clone()), Reverse(id))).max();
     match worst {
         Some((bytes @ 1.., Reverse(node))) => NodeLoss::NotAbsorbed { node, bytes },
-        _ => NodeLoss::Absorbed,
+        _ if usable().all(|(_, node)| node.is_alive) => NodeLoss::Absorbed,
+        _ => NodeLoss::Unknown,
     }
 }
 

@@ -33,7 +33,9 @@ stator_environment::metrics! {
 /// The state of a node's disk, for operators.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskStatus {
-    /// The time until the free space reaches the reserve. `None` if it is not falling, or was not watched long enough.
+    /// Whether the free space was watched long enough for a forecast.
+    pub has_forecast: bool,
+    /// The time until the free space reaches the reserve. `None` if it is not falling, or there is no forecast.
     pub full_in: Option<Duration>,
     /// Whether that time is so short that an operator should act.
     pub is_filling_fast: bool,

@@ -175,6 +175,9 @@ fn loss_of_a_node_is_absorbed_only_if_its_replicas_fit_on_nodes_that_lack_them()
     assert_eq!(loss(&[10, 10, 10, 92]), NodeLoss::NotAbsorbed { node: NodeId(1), bytes: 4 * GIB });
     assert_eq!(loss(&[10, 10]), NodeLoss::Unknown);
     assert_eq!(given("aaa", "123").with_disks(&[10; 3]).space().node_loss, NodeLoss::TooFewNodes);
+    let mut one_is_down = given("aaaaa", "123").with_disks(&[10; 5]);
+    one_is_down.view.alive.remove(&NodeId(1));
+    assert_eq!(one_is_down.space().node_loss, NodeLoss::Unknown);
 }
 
 #[test]

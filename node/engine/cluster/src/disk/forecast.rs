@@ -19,6 +19,7 @@ impl Disk {
             self.metrics.full_in_seconds.set(full_in.map_or(-1, |time| time.as_secs().cast_signed()));
             {
                 let mut status = self.status.lock();
+                status.has_forecast = samples.len() >= SAMPLES_MIN;
                 status.full_in = full_in;
                 status.is_filling_fast = full_in.is_some_and(|time| time < window * WARNING_WINDOWS);
             }
