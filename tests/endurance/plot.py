@@ -2,6 +2,7 @@
 
 from matplotlib import style
 from matplotlib.figure import Figure
+from matplotlib.ticker import LogLocator
 
 from bench.svg import STYLE
 
@@ -24,7 +25,11 @@ def draw(path, title, samples, events):
                 if points := [(one.day, one.value) for one in samples if one[1:3] == (quantity, source)]:
                     (legend[source],) = axes.plot(*zip(*points), color=colour, linewidth=1.2)
             axes.set_title(quantity)
-            axes.set(yscale="log") if quantity == LATENCY else axes.set_ylim(bottom=0)
+            if quantity == LATENCY:
+                axes.set(yscale="log")
+                axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+            else:
+                axes.set_ylim(bottom=0)
             axes.yaxis.set_major_formatter("{x:,g}")
             axes.yaxis.set_minor_formatter("")
             if axes.get_subplotspec().is_last_row():
