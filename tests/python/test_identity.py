@@ -78,6 +78,23 @@ def snapshot(node, target):
     return target
 
 
+def complete_snapshot(node, target):
+    """A snapshot during which no system table is created, because the node may not have its replicas yet."""
+
+    def partitions():
+        return {partition["id"] for partition in node.status()["partitions"]}
+
+    def is_complete():
+        shutil.rmtree(target, ignore_errors=True)
+        before = partitions()
+        wait_healthy(node)
+        snapshot(node, target)
+        return partitions() == before
+
+    wait_until(is_complete, SECONDS_MAX, "a snapshot without a new table")
+    return target
+
+
 def assert_refused(node):
     assert node.start().process.wait(SECONDS_MAX) == STALE_DIRECTORY
     last_line = node.log.read_text().splitlines()[-1]
@@ -182,8 +199,7 @@ def test_clone_has_the_data_and_is_independent_of_original(three_node_cluster, t
     recover(client_of(three_node_cluster), "orders")
     back_up(original, "orders")
     mapping = add_mapping(three_node_cluster)
-    wait_healthy(original)
-    source = snapshot(three_node_cluster.nodes[2], tmp_path / "snapshot")
+    source = complete_snapshot(three_node_cluster.nodes[2], tmp_path / "snapshot")
     clone, printed = clone_as_documented(source, tmp_path / "staging", cleanup)
     (node,) = clone.nodes
     assert (

@@ -27,7 +27,8 @@ INDEX = {
 @pytest.fixture(scope="module")
 def metered(tmp_path_factory):
     """Three nodes that store their usage every second, with a price of 1 for each write unit."""
-    settings = ["--usage-interval", "1s", "--price-writes", "1000000"]
+    # A request can count twice if its leader changes, so the balancer must not transfer leaderships.
+    settings = ["--usage-interval", "1s", "--price-writes", "1000000", "--balance", "off"]
     cluster = clusters.start(clusters.three_nodes(tmp_path_factory.mktemp("usage"), *settings))
     yield cluster
     cluster.kill()
