@@ -44,7 +44,7 @@ TARGETS = {
     "archive-size": Section(archives.archive_size, 4.1, 0.3),
     "restores": Section(archives.restores, 2.5, 4.5),
     "index-entries": Section(indexes.index_entries, 1.4, 0.1),
-    "transaction-scale-out": Section(scale_out.transactions, 2.3, 2.3),
+    "transaction-scale-out": Section(scale_out.transactions, 3.7, 3.7),
     "blocked-flushes": Section(blocked_flushes.reads, 3.9, 3.9),
     "item-cost": Section(small_tables.item_cost, 2.1, 2.1),
 }

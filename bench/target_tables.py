@@ -76,6 +76,8 @@ SECTION_ROWS = {
         [
             Row("Three nodes", "transact", "three_per_second", RATE, has_ratio=True),
             Row("Six nodes", "transact", "six_per_second", RATE, has_ratio=True),
+            Row("CPU time on three", "transact", "three_cpu_us", "{:,.0f} µs", has_ratio=True),
+            Row("CPU time on six", "transact", "six_cpu_us", "{:,.0f} µs", has_ratio=True),
             Row("Six / three", "transact", "six_per_three", TIMES, "at least 1.7 ×"),
         ],
     ),

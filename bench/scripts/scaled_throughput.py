@@ -139,45 +139,66 @@ def measure_stage(cluster, quotas, report, workload, arguments):
     return result | totals | {"nodes": len(cluster.nodes)}
 
 
-def measure_throughput(folder, arguments, workloads, *flags, binary=None):
-    """Returns each workload's results, one for each stage, and the reasons why the run is not valid.
+class GrowingCluster:
+    """The nodes of the first stage, with the tables of `workload`. That workload also runs while nodes join.
 
-    The first workload creates the tables, and runs while nodes join. `binary` replaces STATOR_BINARY for the nodes.
+    `cleanup` stops the nodes. `binary` replaces STATOR_BINARY for them.
     """
-    first, flags = workloads[0], ["--threads", "1", *flags, *arguments.node_flags.split()]
-    cluster, report = clusters.started_nodes(folder, arguments.nodes[-1], *flags), folder / "report.json"
-    all_nodes, quotas, results = cluster.nodes, [], {workload: [] for workload in workloads}
-    with ExitStack() as cleanup:
-        for number, node in enumerate(all_nodes):
-            quotas.append(CpuQuota(f"stator-bench-{os.getpid()}-{number}", arguments.cores))
-            cleanup.callback(quotas[-1].remove)
+
+    def __init__(self, cleanup, folder, arguments, workload, *flags, binary=None):
+        flags = ["--threads", "1", *flags, *arguments.node_flags.split()]
+        self.cluster = clusters.started_nodes(folder, arguments.nodes[-1], *flags)
+        self._nodes, self._quotas = self.cluster.nodes, []
+        self._report, self._arguments, self._workload = folder / "report.json", arguments, workload
+        for node in self._nodes:
+            self._quotas.append(CpuQuota(f"stator-bench-{os.getpid()}-{node.port}", arguments.cores))
+            cleanup.callback(self._quotas[-1].remove)
             cleanup.callback(node.kill)
-            node.binary, node.wrapper = binary or node.binary, quotas[-1].wrapper()
-        cluster.nodes = all_nodes[: arguments.nodes[0]]
-        start_replicated(cluster)
-        measurement(start_bench(cluster, report, first, 1), report)
+            node.binary, node.wrapper = binary or node.binary, self._quotas[-1].wrapper()
+        self.cluster.nodes = self._nodes[: arguments.nodes[0]]
+        start_replicated(self.cluster)
+        measurement(start_bench(self.cluster, self._report, workload, 1), self._report)
+
+    def grow(self, count):
+        """Adds nodes until there are `count`. Returns the number of requests that failed meanwhile."""
+        if not (joining := self._nodes[len(self.cluster.nodes) : count]):
+            return 0
+        bench = start_bench(self.cluster, self._report, self._workload, self._arguments.window, "--reuse")
+        self.cluster.nodes = self.cluster.nodes + [node.start() for node in joining]
+        for node in joining:
+            node.wait_ready(120)
+        return measurement(bench, self._report)["failed"]
+
+    def measure(self, function, workload):
+        """`function` is `measure_window` or `measure_stage`."""
+        return function(self.cluster, self._quotas[: len(self.cluster.nodes)], self._report, workload, self._arguments)
+
+    def problems(self, results):
+        """Returns the reasons why `results`, which has each workload's stages, is not valid."""
+        problems = ["the binary is a debug build"] if "debug build" in self._nodes[0].log.read_text() else []
+        if "strong-get" in results and results["strong-get"][0]["least_throttled"] < 0.5:
+            problems.append("the baseline of gets is too low, because a node was still mostly idle; raise --seconds")
+        for workload, stages in results.items():
+            for stage in stages:
+                name = f"{workload} on {stage['nodes']} nodes"
+                if stage["throttled"] <= THROTTLED_MIN:
+                    problems.append(f"{name}: no node was limited by its quota; raise --connections or lower --cores")
+                if stage["other_cores"] > OTHER_CORES_MAX:
+                    problems.append(f"{name}: other work took {stage['other_cores']:.2f} cores")
+        return problems
+
+
+def measure_throughput(folder, arguments, workloads, *flags):
+    """Returns each workload's results, one for each stage, and the reasons why the run is not valid."""
+    results = {workload: [] for workload in workloads}
+    with ExitStack() as cleanup:
+        growing = GrowingCluster(cleanup, folder, arguments, workloads[0], *flags)
         for count in arguments.nodes:
-            joining = all_nodes[len(cluster.nodes) : count]
-            if joining:
-                bench = start_bench(cluster, report, first, arguments.window, "--reuse")
-                cluster.nodes = cluster.nodes + [node.start() for node in joining]
-                for node in joining:
-                    node.wait_ready(120)
-                failed_in_join = measurement(bench, report)["failed"]
+            failed_in_join = growing.grow(count)
             for workload, stages in results.items():
-                stages.append(measure_stage(cluster, quotas[:count], report, workload, arguments))
-            results[first][-1]["failed"] += failed_in_join if joining else 0
-    problems = ["the binary is a debug build"] if "debug build" in all_nodes[0].log.read_text() else []
-    if "strong-get" in results and results["strong-get"][0]["least_throttled"] < 0.5:
-        problems.append("the baseline of gets is too low, because a node was still mostly idle; raise --seconds")
-    for workload, stages in results.items():
-        for stage in stages:
-            name = f"{workload} on {stage['nodes']} nodes"
-            if stage["throttled"] <= THROTTLED_MIN:
-                problems.append(f"{name}: no node was limited by its quota; raise --connections or lower --cores")
-            if stage["other_cores"] > OTHER_CORES_MAX:
-                problems.append(f"{name}: other work took {stage['other_cores']:.2f} cores")
-    return results, problems
+                stages.append(growing.measure(measure_stage, workload))
+            results[workloads[0]][-1]["failed"] += failed_in_join
+    return results, growing.problems(results)
 
 
 def table(results):

@@ -1,8 +1,55 @@
-"""Measures transactions with request tokens on three and six nodes, as in docs/performance/scale-out.md."""
+"""Measures transactions with request tokens on three and six nodes, as in docs/performance/scale-out.md.
 
-from ..measuring import log
-from ..run import data_folder, output_of
+The two clusters take turns, because the speed of a shared machine changes by a fifth within a minute.
+"""
+
+import statistics
+import time
+from contextlib import ExitStack
+
+from ..measuring import cpu_seconds, log
+from ..run import alternate, data_folder, output_of
 from ..scripts import scaled_throughput
+from ..scripts.scaled_throughput import GrowingCluster, measure_stage, measure_window
+
+WORKLOAD = "transact"
+TURNS = 9
+
+
+def measure_turn(active, idle):
+    """The idle cluster stays within its own quotas, so its background work does not count as a disturbance."""
+
+    def idle_seconds():
+        return sum(cpu_seconds(node.process.pid) for node in idle.cluster.nodes)
+
+    before, started = idle_seconds(), time.monotonic()
+    window = active.measure(measure_window, WORKLOAD)
+    window["other_cores"] -= (idle_seconds() - before) / (time.monotonic() - started)
+    return window
+
+
+def measure(run, arguments, build, binary):
+    with ExitStack() as cleanup:
+        clusters = {}
+        for count in arguments.nodes:
+            folder = cleanup.enter_context(data_folder())
+            clusters[count] = GrowingCluster(cleanup, folder, arguments, WORKLOAD, binary=binary)
+            clusters[count].grow(count)
+            clusters[count].measure(measure_stage, WORKLOAD)
+        windows = {count: [] for count in clusters}
+        for turn in range(run.rounds(TURNS)):
+            for count in alternate([*clusters], turn):
+                (idle,) = (other for other in clusters.values() if other is not clusters[count])
+                windows[count].append(measure_turn(clusters[count], idle) | {"nodes": count})
+        stages = [{key: statistics.median(one[key] for one in own) for key in own[0]} for own in windows.values()]
+        warning = "; ".join(clusters[count].problems({WORKLOAD: stages}))
+    for three, six in zip(*windows.values()):
+        values = {"three_per_second": three["rate"], "six_per_second": six["rate"]}
+        values |= {"three_cpu_us": three["cpu_us"], "six_cpu_us": six["cpu_us"]}
+        values |= {"six_per_three": six["rate"] / three["rate"], "warning": warning}
+        operations, failed = (three[key] + six[key] for key in ("operations", "failed"))
+        run.record_values(build, WORKLOAD, operations, failed, **values)
+        warning = ""
 
 
 def transactions(run):
@@ -10,11 +57,5 @@ def transactions(run):
     arguments.seconds, arguments.window = arguments.seconds * run.scale, run.rounds(arguments.window)
     for build, binary in run.builds.items():
         log(f"  starting {build}")
-        with data_folder() as folder:
-            results, problems = scaled_throughput.measure_throughput(folder, arguments, ["transact"], binary=binary)
         run.versions[build] = output_of(binary, "--version").removeprefix("stator ")
-        three, six = stages = results["transact"]
-        values = {"three_per_second": three["rate"], "six_per_second": six["rate"]}
-        values |= {"six_per_three": six["rate"] / three["rate"], "warning": "; ".join(problems)}
-        operations, failed = (sum(stage[key] for stage in stages) for key in ("operations", "failed"))
-        run.record_values(build, "transact", operations, failed, **values)
+        measure(run, arguments, build, binary)

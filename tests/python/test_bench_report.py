@@ -128,7 +128,7 @@ def test_workflow_table_subtracts_the_start_and_the_function_call_from_a_transit
 def test_target_table_has_both_builds_and_leaves_a_missing_value_empty():
     times = [("stator", 9), ("stator", 10), ("stator", 30), *[("baseline", 50)] * 3]
     restores = [sample(build, "restore-1-480", seconds=seconds, read_per_needed=1) for build, seconds in times]
-    rates = {"three_per_second": 100, "six_per_second": 180, "six_per_three": 1.8}
+    rates = {"three_per_second": 100, "six_per_second": 180, "six_per_three": 1.8, "three_cpu_us": 9, "six_cpu_us": 10}
     transactions = section(sample("stator", "transact", warning="the binary is a debug build", **rates))
     _, table, warning = target_tables.render({"restores": section(*restores), "transaction-scale-out": transactions})
     assert cells(table, "Time with 480 MiB")[1:] == ["10.0 s", "50.0 s", "0.20 × (0.18 to 0.60)"]
