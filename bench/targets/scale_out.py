@@ -38,9 +38,8 @@ def measure(run, arguments, build, binary):
             clusters[count].measure(measure_stage, WORKLOAD)
         windows = {count: [] for count in clusters}
         for turn in range(run.rounds(TURNS)):
-            for count in alternate([*clusters], turn):
-                (idle,) = (other for other in clusters.values() if other is not clusters[count])
-                windows[count].append(measure_turn(clusters[count], idle) | {"nodes": count})
+            for count, idle_count in alternate([(3, 6), (6, 3)], turn):
+                windows[count].append(measure_turn(clusters[count], clusters[idle_count]) | {"nodes": count})
         stages = [{key: statistics.median(one[key] for one in own) for key in own[0]} for own in windows.values()]
         warning = "; ".join(clusters[count].problems({WORKLOAD: stages}))
     for three, six in zip(*windows.values()):
@@ -49,6 +48,7 @@ def measure(run, arguments, build, binary):
         values |= {"six_per_three": six["rate"] / three["rate"], "warning": warning}
         operations, failed = (three[key] + six[key] for key in ("operations", "failed"))
         run.record_values(build, WORKLOAD, operations, failed, **values)
+        # The table prints the warning of every sample, and once is enough.
         warning = ""
 
 
