@@ -40,7 +40,7 @@ DEFAULT = {
 }
 # `ONLY=targets` runs these.
 TARGETS = {
-    "stream-retention": Section(streams.stream_retention, 3.8, 1.9),
+    "stream-retention": Section(streams.stream_retention, 9.2, 4.6),
     "archive-size": Section(archives.archive_size, 4.1, 0.3),
     "restores": Section(archives.restores, 2.5, 4.5),
     "index-entries": Section(indexes.index_entries, 1.4, 0.1),

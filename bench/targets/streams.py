@@ -6,7 +6,7 @@ from .preparation import time_scale
 
 ITEMS = 10_000
 PERIODS = 3
-PERIOD_SECONDS = 36
+PERIOD_SECONDS = 90
 # Uploads to the archive are at least a second apart, so the quota cannot shrink as much as the day does.
 QUOTA_MIB = 128
 
