@@ -216,14 +216,17 @@ def wait_until_resolved(cluster):
     wait_until(lambda: cluster.metric("stator_archive_resolved_timestamp_seconds") > now, description="all tables")
 
 
+def has_snapshot_after(moment, paths):
+    return any(int(Path(path).name.split("-")[0]) > moment.timestamp() * 1000 for path in paths)
+
+
 def wait_for_snapshot(cluster, archive):
     """Waits until a restore has all changes so far. `archive` is a folder, or a function that lists the snapshots."""
-    changed_ms = point_in_time().timestamp() * 1000
+    changed = point_in_time()
 
     def is_written():
         iam_client(cluster).tag_role(RoleName="worker", Tags=[{"Key": "step", "Value": str(time.time())}])
-        paths = archive() if callable(archive) else archive.glob("metadata/snapshots/0*")
-        return any(int(Path(path).name.split("-")[0]) > changed_ms for path in paths)
+        return has_snapshot_after(changed, archive() if callable(archive) else archive.glob("metadata/snapshots/0*"))
 
     wait_until(is_written, description="a snapshot of the metadata")
     wait_until_resolved(cluster)
@@ -451,9 +454,12 @@ def test_restore_has_whole_transactions_if_one_table_is_behind_and_an_old_backup
         create_table(client, table)
     back_up(old.nodes[0], "savings")
     (old_manifest,) = archive.glob("manifests/savings/*/backup-*")
+    created = point_in_time()
     for table in ("checking", "savings"):
         recover(client, table)
     wait_until(lambda: len(list(archive.glob("manifests/*/*/chain.json"))) == 3, description="the base snapshots")
+    # A restore cannot go back to a time before the first metadata of both tables.
+    wait_until(lambda: has_snapshot_after(created, archive.glob("metadata/snapshots/0*")), description="the metadata")
     transfer()
     resolved, files = (archive / "metadata" / "resolved").read_bytes(), set(archive.glob("data/savings/**/log-*"))
     transfer()
