@@ -17,7 +17,6 @@ use crate::{
     },
 };
 use serde_json::{Value as Json, json};
-use stator_assembly::AllSettings;
 use stator_catalog::{Change, RegionChange};
 use stator_commands::regions::MERGE_ITEMS_MAX;
 use stator_dynamodb_api::Operation;
@@ -404,7 +403,7 @@ pub(crate) fn tombstones(seed: u64) -> ScenarioResult {
 }
 
 pub(crate) fn queue_overflow(seed: u64) -> ScenarioResult {
-    let mut settings = AllSettings::default();
+    let mut settings = with_partitions(1);
     settings.replica.mailbox_commands_max = 1;
     run_with_settings(seed, &settings, async |regions| {
         regions.create_global_table().await?;

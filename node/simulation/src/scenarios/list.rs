@@ -104,6 +104,8 @@ scenarios! {
     /// A large, idle table gets replicas. Later one region is unreachable, and in another one transactions lock some of
     /// the incoming items.
     REGION_CATCHES_UP = "region-catches-up", crate::regions::faults::catches_up;
+    /// One message carries items for two partitions of the receiving region, and a transaction locks one of the items.
+    REGION_LOCKED_ITEM = "region-locked-item", crate::regions::faults::splits::locked_item;
     /// Items are deleted shortly before all regions stop writing. Their tombstones must still be dropped.
     REGIONS_GO_IDLE = "regions-go-idle", crate::regions::faults::go_idle;
     /// A region is made to miss writes. Anti-entropy must repair or report them, although its coordinator is killed

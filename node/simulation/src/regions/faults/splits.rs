@@ -4,7 +4,12 @@ use super::{FIRST, SYNC_TIME};
 use crate::{
     faults::heal,
     regions::{INITIAL_ITEMS, NAMES, Regions, anti_entropy::await_passes, run_with_settings},
-    scenarios::{ScenarioResult, api_client::number, consumers::with_partitions},
+    scenarios::{
+        ScenarioResult,
+        api_client::number,
+        consumers::with_partitions,
+        sweep::{abandon_intent, location_of},
+    },
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -44,6 +49,24 @@ fn drop_unsent(regions: &Regions) -> Arc<Mutex<(u64, u64)>> {
         true
     }));
     seen
+}
+
+pub(crate) fn locked_item(seed: u64) -> ScenarioResult {
+    const MIDDLE: Token = Token(u64::MAX / 2);
+    run_with_settings(seed, &with_partitions(1), async |regions| {
+        regions.create_global_table().await?;
+        split(regions, 1, MIDDLE).await?;
+        let is_low = |pk: &String| Token::of(&KeyPart::String(pk.clone())) < MIDDLE;
+        let (low, high): (Vec<_>, Vec<_>) = (0..20).map(|pk| pk.to_string()).partition(is_low);
+        let (table, receiver, pks) = (regions.table(1)?, &regions.clusters[1], [&low[0], &high[0]]);
+        // The locked item is the second of the message, but the first for its partition.
+        abandon_intent(receiver, location_of(table, pks[1]), (table, pks[1])).await;
+        let puts = pks.map(|pk| json!({"Put": {"TableName": "table", "Item": {"pk": {"S": pk}, "v": number(1)}}}));
+        let transaction = (Operation::TransactWriteItems, json!({"TransactItems": puts}));
+        regions.retry_until(0, transaction, |status, _| (status == 200).then_some(())).await?;
+        regions.await_value([1], pks[0], number(1)).await?;
+        regions.await_value([1], pks[1], number(1)).await
+    })
 }
 
 pub(crate) fn unsent_change(seed: u64) -> ScenarioResult {
