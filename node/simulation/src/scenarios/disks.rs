@@ -2,14 +2,18 @@
 
 use super::{
     ScenarioResult,
-    api_client::{attributes, check_eq, keys, request_ok},
+    api_client::{attributes, check_eq, check_refused, create_streamed_table, keys, request_ok},
+    consumers::with_partitions,
     context::{ELECTED_WITHIN, LONG_TIMEOUT, ScenarioContext, TABLE_NODES, never_quiescent, run_scenario},
 };
 use crate::{client::NODE_TIMEOUT, replicas::differences};
 use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_catalog::Catalog;
-use stator_cluster::balance::{self, DiskSpace, Resources};
+use stator_cluster::{
+    balance::{self, DiskSpace, Resources},
+    disk,
+};
 use stator_dynamodb_api::Operation;
 use stator_environment::{Family, FreeSpace, WRITES_STOPPED};
 use stator_item::NodeId;
@@ -95,6 +99,57 @@ pub(super) fn backfill_without_space(seed: u64) -> ScenarioResult {
         set_spare_bytes(ctx, NodeId(2), 10 * RESERVE_BYTES);
         sleep(Duration::from_secs(30)).await;
         result.record(check_eq("the index is active with space", is_active(ctx).await, true));
+        result
+    })
+}
+
+pub(super) fn full_stream_quota(seed: u64) -> ScenarioResult {
+    let mut settings = with_partitions(1);
+    settings.cluster.stream_quota_bytes = 100_000;
+    run_scenario(seed, settings, async |ctx| {
+        let mut result = ScenarioResult::default();
+        for table in ["small", "large"] {
+            create_streamed_table(ctx, table, "NEW_IMAGE").await;
+        }
+        // The digits of the multiples barely compress.
+        let put = |table: &str, number: u64, words: u64| {
+            let words = (0..words).map(|word| (number << 16 | word).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_string());
+            json!({"TableName": table, "Item": {"pk": {"S": PK}, "text": {"S": String::from_iter(words)}}})
+        };
+        let refusal = async |ctx: &ScenarioContext, put| check_refused(ctx, Operation::PutItem, put, "stream").await;
+        request_ok(ctx, Operation::PutItem, put("small", 0, 1)).await;
+        let mut accepted = 0;
+        while accepted < 30 && refusal(ctx, put("large", accepted, 1_000)).await.is_some() {
+            accepted += 1;
+            sleep(Duration::from_secs(15)).await;
+        }
+        result.record(check_eq("throttled near the quota", (4..30).contains(&accepted), true));
+        request_ok(ctx, Operation::PutItem, put("small", 1, 1)).await;
+
+        let leader = ctx.wait_stable(PK).await.leader;
+        ctx.cluster.kill(leader);
+        result.record(refusal(ctx, put("large", 100, 1)).await);
+        let disable = json!({"TableName": "large", "StreamSpecification": {"StreamEnabled": false}});
+        request_ok(ctx, Operation::UpdateTable, disable).await;
+        request_ok(ctx, Operation::PutItem, put("large", 101, 1)).await;
+        result
+    })
+}
+
+pub(super) fn filling_disk(seed: u64) -> ScenarioResult {
+    const BYTES_PER_SECOND: u64 = 1 << 20;
+    let mut settings = AllSettings::default();
+    settings.cluster.forecast_window = Duration::from_secs(120);
+    run_scenario(seed, settings, async |ctx| {
+        set_spare_bytes(ctx, NodeId(2), 100 * BYTES_PER_SECOND);
+        for seconds_left in (300..450).rev() {
+            set_spare_bytes(ctx, NodeId(1), seconds_left * BYTES_PER_SECOND);
+            sleep(Duration::from_secs(1)).await;
+        }
+        let full_in = |node| disk::status(&ctx.cluster.node(node).expect("the node is running")).full_in;
+        let (mut result, [filling, steady]) = (ScenarioResult::default(), [NodeId(1), NodeId(2)].map(full_in));
+        result.record(check_eq("minutes left", filling.map(|time| (time.as_secs() + 30) / 60), Some(5)));
+        result.record(check_eq("time left on the steady disk", steady, None));
         result
     })
 }

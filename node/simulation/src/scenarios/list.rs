@@ -213,6 +213,10 @@ scenarios! {
     REPAIR_WITHOUT_SPACE = "repair-without-space", disks::repair_without_space;
     /// A global index is added while one disk has no room for it.
     BACKFILL_WITHOUT_SPACE = "backfill-without-space", disks::backfill_without_space;
+    /// One of two streams exhausts the quota. Then its leader dies, and the stream is disabled.
+    FULL_STREAM_QUOTA = "full-stream-quota", disks::full_stream_quota;
+    /// One disk fills at a steady rate, and another is fuller but constant.
+    FILLING_DISK = "filling-disk", disks::filling_disk;
     /// A node dies, and the snapshot that replaces its replica needs a damaged file.
     DAMAGED_SNAPSHOT_SOURCE = "damaged-snapshot-source", disks::damaged_snapshot_source;
     /// Each node in turn acknowledges a write as the leader, and then gives up all its data.
