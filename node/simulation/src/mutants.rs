@@ -133,6 +133,7 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
         Mutant::ActivateAfterFirstPartition | Mutant::IgnoreCacheConsistencyLevel => 25,
+        Mutant::DropBusyItems => 32,
         Mutant::ResumeCopyAtNextToken => 15,
         _ => return None,
     })
@@ -170,7 +171,7 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::AcceptStaleReport => scenarios::LATE_REPORT,
         Mutant::ReportWhenDeposed => scenarios::DEPOSED_REPORTER,
         Mutant::MergeAllOrNothing => scenarios::REGION_QUEUE_OVERFLOW,
-        Mutant::DropBusyItems | Mutant::MisnumberBusyItems => scenarios::REGION_LOCKED_ITEM,
+        Mutant::MisnumberBusyItems => scenarios::REGION_LOCKED_ITEM,
         Mutant::StartTsFromClockOnly => scenarios::CLOCKS_SET_BACK,
         Mutant::RecoverOldestOnly => scenarios::HOME_PARTITION_DOWN,
         Mutant::SkipTermGuard => scenarios::OTHER_TERM,
