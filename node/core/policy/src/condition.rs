@@ -9,7 +9,7 @@ use crate::{
     PolicyError,
     key::{Global, Key},
     members::{malformed, one_or_many, syntax},
-    request::{EVERY_VALUE, Evaluation},
+    request::{Evaluation, Unknown},
     template::{OPENING, Template},
 };
 use stator_item::json::Json;
@@ -110,18 +110,26 @@ impl Condition {
     }
 
     pub(crate) fn holds(&self, evaluation: &Evaluation<'_>, is_allow: bool) -> bool {
-        let actual = evaluation.values(&self.key);
+        let Ok(actual) = evaluation.values(&self.key) else { return !is_allow };
         if actual.is_empty() {
             return self.holds_if_absent;
         }
-        if actual.iter().any(|value| value == EVERY_VALUE) {
-            return !is_allow;
+        let (mut patterns, is_forbidden_list) = (Vec::new(), is_allow == self.is_negated);
+        for template in self.values.templates() {
+            match template.expand(evaluation) {
+                Ok(pattern) => patterns.extend(pattern),
+                Err(Unknown) if is_forbidden_list => return !is_allow,
+                Err(Unknown) => {}
+            }
         }
-        let patterns: Vec<_> = self.values.templates().iter().filter_map(|text| text.expand(evaluation)).collect();
-        let is_satisfied = |value: &Cow<'_, str>| {
-            evaluation.budget.spend(self.values.count())
-                && self.values.contain(value, &patterns, &evaluation.budget) != self.is_negated
+        // Policies find a tag by any spelling of its key, so a `Deny` of that key must cover all spellings.
+        let ignores_case = !is_allow && !self.is_negated && self.key.has_tag_keys();
+        let is_listed = |value: &str| {
+            self.values.contain(value, &patterns, &evaluation.budget)
+                || ignores_case && patterns.iter().any(|one| one.matches_ignoring_case(value, &evaluation.budget))
         };
+        let is_satisfied =
+            |value: &Cow<'_, str>| evaluation.budget.spend(self.values.count()) && is_listed(value) != self.is_negated;
         if !is_allow && !self.is_negated && self.key.global == Some(Global::PrincipalArn) {
             let mut aliases = evaluation.request.caller.role_aliases();
             if aliases.any(|alias| is_satisfied(&Cow::Borrowed(alias))) {

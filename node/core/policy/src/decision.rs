@@ -27,6 +27,13 @@ pub struct Permissions {
 }
 
 impl Permissions {
+    /// Returns whether a `Deny` statement of these policies or of `resource_policy` applies. The result of [`decide`]
+    /// cannot tell, because a decision that exceeds its budget is an implicit denial that may hide a `Deny`.
+    pub fn deny(&self, request: &Request<'_>, resource_policy: Option<&Policy>) -> bool {
+        let own = self.layers().into_iter().flat_map(|(_, policies)| policies).flatten().map(|named| &*named.policy);
+        own.chain(resource_policy).any(|policy| policy.denies(request, self.boundary.is_some()))
+    }
+
     /// Returns the policies of each layer, or `None` for a layer that does not restrict the caller.
     pub(crate) fn layers(&self) -> [(Layer, Option<&[NamedPolicy]>); 3] {
         [

@@ -61,7 +61,8 @@ impl Explanation {
                 self.matched.push(Match { layer, policy: name.clone(), statement: id, is_allow });
             }
             // A statement for other resources is irrelevant, unless a missing variable is the reason for the mismatch.
-            let is_missing = |key: &Key| evaluation.values(key).is_empty() && !evaluation.budget.is_exhausted();
+            let is_missing =
+                |key: &Key| evaluation.values(key).is_ok_and(|all| all.is_empty()) && !evaluation.budget.is_exhausted();
             if !statement.resources.cover(evaluation, statement.is_allow) && !statement.resources.keys().any(is_missing)
             {
                 continue;

@@ -111,6 +111,11 @@ impl Key {
         Key { spelling: spelling.to_owned(), is_multivalued: MULTIVALUED.contains(&name.as_str()), name, global }
     }
 
+    /// Returns whether the key's values are the keys of tags.
+    pub(crate) fn has_tag_keys(&self) -> bool {
+        matches!(self.name.as_str(), "aws:tagkeys" | "sts:transitivetagkeys")
+    }
+
     /// Returns whether any request to Stator can have this key.
     pub(crate) fn is_supplied(&self) -> bool {
         let is_named = |known: &&str| self.name == *known || known.ends_with('/') && self.name.starts_with(*known);

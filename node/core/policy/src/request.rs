@@ -109,6 +109,9 @@ pub fn find_tag<'t>(tags: &'t BTreeMap<String, String>, key: &str) -> Option<&'t
 /// The cost of looking up a condition key, in steps of the [`Budget`].
 const LOOKUP_STEPS: usize = 16;
 
+/// A condition key has [`EVERY_VALUE`]. Whatever depends on it must take the result that allows less.
+pub(crate) struct Unknown;
+
 /// The state of one decision.
 pub(crate) struct Evaluation<'a> {
     pub(crate) request: &'a Request<'a>,
@@ -123,9 +126,9 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Returns the values of a condition key, and charges them to the budget. Returns none once it is exhausted.
-    pub(crate) fn values(&self, key: &Key) -> Vec<Cow<'a, str>> {
+    pub(crate) fn values(&self, key: &Key) -> Result<Vec<Cow<'a, str>>, Unknown> {
         let values = if self.budget.spend(LOOKUP_STEPS) { key.values(self.request) } else { Vec::new() };
         self.budget.spend(values.len());
-        values
+        if values.iter().any(|value| value == EVERY_VALUE) { Err(Unknown) } else { Ok(values) }
     }
 }

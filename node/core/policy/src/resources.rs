@@ -5,7 +5,7 @@ use crate::{
     key::Key,
     members::malformed,
     pattern::{Pattern, is_complete_arn},
-    request::Evaluation,
+    request::{Evaluation, Unknown},
     template::{OPENING, Template},
 };
 
@@ -73,18 +73,21 @@ impl Resources {
     /// Returns whether a pattern matches `resource`. For an S3 prefix, a list of forbidden resources needs to match
     /// only one object under it, and any other list must match all.
     fn lists(&self, resource: &str, evaluation: &Evaluation<'_>, is_forbidden_list: bool) -> bool {
-        let mut patterns = self.templates.iter().filter_map(|template| template.expand(evaluation));
+        let budget = &evaluation.budget;
         // A client chooses the path in this ARN. The wildcards of `*:*:API/*` must not extend to a colon in that path,
         // or `/admin/x:API/y` would be allowed in every other API.
-        if !is_forbidden_list && let Some(escaped) = escape_colons_in_path(resource) {
-            let budget = &evaluation.budget;
-            return patterns.any(|pattern| pattern.matches_arn(resource, budget) || pattern.matches(&escaped, budget));
-        }
-        match resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX)) {
-            None => patterns.any(|pattern| pattern.matches(resource, &evaluation.budget)),
-            Some(prefix) if is_forbidden_list => patterns.any(|pattern| pattern.matches_any_with(prefix)),
-            Some(prefix) => patterns.any(|pattern| pattern.matches_all_with(prefix, &evaluation.budget)),
-        }
+        let escaped = if is_forbidden_list { None } else { escape_colons_in_path(resource) };
+        let s3_prefix = resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX));
+        let matches = |pattern: &Pattern| match (&escaped, s3_prefix) {
+            (Some(escaped), _) => pattern.matches_arn(resource, budget) || pattern.matches(escaped, budget),
+            (None, None) => pattern.matches(resource, budget),
+            (None, Some(prefix)) if is_forbidden_list => pattern.matches_any_with(prefix),
+            (None, Some(prefix)) => pattern.matches_all_with(prefix, budget),
+        };
+        self.templates.iter().any(|template| match template.expand(evaluation) {
+            Ok(pattern) => pattern.is_some_and(|pattern| matches(&pattern)),
+            Err(Unknown) => is_forbidden_list,
+        })
     }
 
     /// Returns whether the element is `NotResource` or lists `*`, so that it covers resources of every service.

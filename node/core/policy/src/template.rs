@@ -2,7 +2,13 @@
 //!
 //! Source: IAM User Guide, "IAM policy elements: Variables and tags".
 
-use crate::{PolicyError, key::Key, members::syntax, pattern::Pattern, request::Evaluation};
+use crate::{
+    PolicyError,
+    key::Key,
+    members::syntax,
+    pattern::Pattern,
+    request::{Evaluation, Unknown},
+};
 use std::borrow::Cow;
 
 /// The start of a variable.
@@ -46,26 +52,26 @@ impl Template {
 
     /// Replaces the variables with literal text. Returns `None` if a variable has neither a single value nor a default,
     /// in which case the template matches nothing.
-    pub(crate) fn expand(&self, evaluation: &Evaluation<'_>) -> Option<Cow<'_, Pattern>> {
+    pub(crate) fn expand(&self, evaluation: &Evaluation<'_>) -> Result<Option<Cow<'_, Pattern>>, Unknown> {
         if self.variables.is_empty() {
-            return Some(Cow::Borrowed(&self.tail));
+            return Ok(Some(Cow::Borrowed(&self.tail)));
         }
         let mut pattern = Pattern::default();
         for (before, Variable { key, default }) in &self.variables {
-            let values = if key.is_multivalued { Vec::new() } else { evaluation.values(key) };
-            let value: &str = match &values[..] {
-                [] => default.as_deref()?,
-                [value] => value,
-                _ => return None,
+            let values = if key.is_multivalued { Vec::new() } else { evaluation.values(key)? };
+            let value: &str = match (&values[..], default) {
+                ([], Some(default)) => default,
+                ([value], _) => value,
+                _ => return Ok(None),
             };
             if !evaluation.budget.spend(value.len()) {
-                return None;
+                return Ok(None);
             }
             pattern.push_pattern(before);
             pattern.push_literal(value);
         }
         pattern.push_pattern(&self.tail);
-        Some(Cow::Owned(pattern))
+        Ok(Some(Cow::Owned(pattern)))
     }
 
     /// Returns the condition keys of the variables.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 /// Decides a request under one statement with `members`. A `Deny` is accompanied by an `Allow` of everything.
 fn is_allowed(effect: &str, members: &str, resource: &str, keys: &Keys) -> bool {
     let allow_all = if effect == "Deny" { r#", {"Effect": "Allow", "Action": "*", "Resource": "*"}"# } else { "" };
-    let text = format!(r#"{{"Statement": [{{"Effect": "{effect}", "Action": "*", {members}}}{allow_all}]}}"#);
+    let statements = format!(r#"[{{"Effect": "{effect}", "Action": "*", {members}}}{allow_all}]"#);
+    let text = format!(r#"{{"Version": "2012-10-17", "Statement": {statements}}}"#);
     let policy = Arc::new(Policy::parse(&text, Kind::Identity).expect("the policy should be valid"));
     let permissions = Permissions { identity: vec![NamedPolicy { name: "test".into(), policy }], ..Default::default() };
     let request = Request {
@@ -30,6 +31,34 @@ fn condition_on_every_value_fails_in_an_allow_and_holds_in_a_deny() {
         for effect in ["Allow", "Deny"] {
             assert!(!is_allowed(effect, &members, "*", &keys), "{effect} {operator}");
         }
+    }
+}
+
+#[test]
+fn variable_with_every_value_allows_nothing_wherever_it_stands() {
+    let keys = Keys::default().with("aws:ResourceTag/owner", [EVERY_VALUE]);
+    let condition = |operator| {
+        format!(r#""Resource": "*", "Condition": {{"{operator}": {{"aws:username": "${{aws:ResourceTag/owner}}"}}}}"#)
+    };
+    let resource = |element| format!(r#""{element}": "arn:aws:s3:::lake/${{aws:ResourceTag/owner}}""#);
+    for members in
+        [condition("StringEquals"), condition("StringNotLike"), resource("Resource"), resource("NotResource")]
+    {
+        for effect in ["Allow", "Deny"] {
+            assert!(!is_allowed(effect, &members, "arn:aws:s3:::lake/ada", &keys), "{effect} {members}");
+        }
+    }
+}
+
+#[test]
+fn deny_of_a_tag_key_covers_every_spelling_but_an_allow_only_its_own() {
+    let members = r#""Resource": "*", "Condition": {"ForAnyValue:StringLike": {"aws:TagKeys": ["tenant", "team-*"]}}"#;
+    for (key, is_denied) in [("Tenant", true), ("TEAM-a", true), ("other", false)] {
+        let keys = Keys::default().with("aws:TagKeys", [key]);
+        assert_eq!(
+            [is_allowed("Deny", members, "*", &keys), is_allowed("Allow", members, "*", &keys)],
+            [!is_denied, false]
+        );
     }
 }
 
