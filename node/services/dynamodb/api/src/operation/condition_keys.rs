@@ -23,6 +23,7 @@ use std::{borrow::Cow, collections::BTreeSet, slice};
 
 pub(super) const ALL_ATTRIBUTES: &str = "ALL_ATTRIBUTES";
 pub(super) const ALL_PROJECTED_ATTRIBUTES: &str = "ALL_PROJECTED_ATTRIBUTES";
+pub(super) const COUNT: &str = "COUNT";
 pub(super) const SPECIFIC_ATTRIBUTES: &str = "SPECIFIC_ATTRIBUTES";
 
 /// The part of a request that selects its items.
@@ -220,6 +221,15 @@ impl<'a> ConditionKeys<'a> {
         }
     }
 
+    /// Returns the key attributes of the table and the index if the request reads pages without asking for all
+    /// attributes. `LastEvaluatedKey` has their values, whatever the projection.
+    fn page_keys(&self) -> impl Iterator<Item = &'a KeyAttribute> {
+        let is_paged = matches!(self.items.select, Some(SPECIFIC_ATTRIBUTES | COUNT))
+            && matches!(self.items.selection, Selection::Unnamed | Selection::KeyCondition(_) | Selection::Ranges(_));
+        let view = |index| IndexView::of(self.table.filter(|_| is_paged)?, index, ScanOrQuery::Query).ok();
+        [view(None), view(self.index)].into_iter().flatten().flat_map(|view| view.hash().iter().chain(view.ranges()))
+    }
+
     /// Returns the top-level names of all attributes that the request reads, writes or tests.
     fn attributes(&self) -> BTreeSet<&'a str> {
         let ItemAccess { selection, projection, condition, update, start_key, .. } = *self.items;
@@ -228,6 +238,7 @@ impl<'a> ConditionKeys<'a> {
         names.extend(condition.into_iter().flat_map(Condition::paths).map(Path::name));
         names.extend(update.into_iter().flat_map(Update::paths).map(Path::name));
         names.extend(start_key.into_iter().flat_map(Item::keys).map(String::as_str));
+        names.extend(self.page_keys().map(|attribute| attribute.name.as_str()));
         match selection {
             Selection::Unnamed | Selection::WhereClause => {}
             Selection::All => names.extend([EVERY_VALUE]),

@@ -1,7 +1,7 @@
 //! Request fields shared by Query and Scan, which select the index, filter the items and project their attributes.
 
 use super::attributes;
-use super::condition_keys::{ALL_ATTRIBUTES, ALL_PROJECTED_ATTRIBUTES, SPECIFIC_ATTRIBUTES, Selection};
+use super::condition_keys::{ALL_ATTRIBUTES, ALL_PROJECTED_ATTRIBUTES, COUNT, SPECIFIC_ATTRIBUTES, Selection};
 use super::expressions;
 use super::legacy;
 use super::model::{ReadConsistency, TableReference};
@@ -183,7 +183,7 @@ impl PageMembers {
             Select::AllProjected if self.index_name.is_some() => ALL_PROJECTED_ATTRIBUTES,
             Select::AllProjected | Select::AllAttributes => ALL_ATTRIBUTES,
             Select::Specific => SPECIFIC_ATTRIBUTES,
-            Select::Count => "COUNT",
+            Select::Count => COUNT,
         };
         let items = ItemAccess {
             selection,
