@@ -185,6 +185,21 @@ def test_token_authorizer_gets_the_method_arn_and_its_context_becomes_strings(we
     assert json.loads(context["event"]) == expected
 
 
+def test_numeric_ids_beyond_64_bits_reach_the_backend_exactly(web_function, authorizer, issuer):
+    number = 10**20 + 1
+    headers = granting(allow(INVOKE), principalId=number, context={"id": number})
+    context = context_of(rest_api(web_function, authorizer).get("/a", headers=headers))
+    assert [context["principalId"], context["id"]] == [str(number)] * 2
+    assert context_of(http_api(web_function, authorizer).get("/a", headers=headers))["id"] == str(number)
+    claims = context_of(jwt_api(web_function, issuer.url).get(headers=bearer(issuer, id=number)))["jwt"]["claims"]
+    assert claims["id"] == str(number)
+
+
+def test_identity_that_is_not_utf_8_gets_401(web_function, authorizer):
+    headers = {"x-token": granting(allow(INVOKE))["x-token"].replace("ada", "M\xfcller")}
+    assert rest_api(web_function, authorizer).get("/a", headers=headers).error() == UNAUTHORIZED
+
+
 def test_request_authorizer_without_a_cache_gets_every_request_without_its_body(web_function, authorizer):
     api = rest_api(web_function, authorizer, type="REQUEST", authorizerResultTtlInSeconds=0)
     first, second = (context_of(api.post("/pets?q=1", {"a": 1}, headers=granting(allow(INVOKE)))) for _ in range(2))

@@ -7,7 +7,7 @@ import pytest
 from iam import allow, create_user, denied, deny, unique
 from pebble import self_signed
 from refusals import refused
-from web import Function, connect
+from web import Function, connect, edge_function
 
 CACHING_DISABLED = "4135ea2d-6df8-44a3-9df3-4b5a84be39ad"
 FUNCTION_CONFIG = {"Comment": "<a> & b", "Runtime": "cloudfront-js-2.0"}
@@ -122,20 +122,40 @@ def test_alias_needs_a_covering_certificate_and_reserves_both(web_node, cloudfro
         acm.delete_certificate(CertificateArn=arn)
 
 
-def test_lambda_association_needs_a_numbered_version_and_permissions_on_it(web_node, cloudfront):
-    def associate(client, arn):
-        association = {"EventType": "origin-request", "LambdaFunctionARN": arn}
-        create(client, behavior={"LambdaFunctionAssociations": items(association)})
+def associate(client, arn):
+    association = {"EventType": "origin-request", "LambdaFunctionARN": arn}
+    return create(client, behavior={"LambdaFunctionAssociations": items(association)})
 
-    function = Function(web_node, is_permitted=False)
-    version = function.client.publish_version(FunctionName=function.name)["FunctionArn"]
+
+def test_lambda_association_needs_a_numbered_version_and_permissions_on_it(web_node, cloudfront):
+    function = edge_function(web_node)
     for arn in (function.arn, f"{function.arn}:$LATEST", f"{function.arn}:9"):
         with refused("InvalidLambdaFunctionAssociation"):
             associate(cloudfront, arn)
-    for action in ("lambda:GetFunction", "lambda:EnableReplication"):
+    for action in ("lambda:GetFunction", "lambda:EnableReplication", "lambda:InvokeFunction"):
+        user = create_user(web_node, allow("*"), deny(action, function.version))
         with denied(action):
-            associate(create_user(web_node, allow("*"), deny(action, version)).client("cloudfront"), version)
-    associate(cloudfront, version)
+            associate(user.client("cloudfront"), function.version)
+    user = create_user(web_node, allow(["cloudfront:*", "lambda:GetFunction", "lambda:EnableReplication"]))
+    associate(user.client("cloudfront"), function.version)
+
+
+def test_lambda_association_is_refused_if_the_role_does_not_trust_the_edge(web_node, cloudfront):
+    function = Function(web_node, is_permitted=False)
+    with refused("InvalidLambdaFunctionAssociation", "edgelambda.amazonaws.com"):
+        associate(cloudfront, function.client.publish_version(FunctionName=function.name)["FunctionArn"])
+
+
+def test_delete_function_is_refused_while_a_distribution_uses_the_version(web_node, cloudfront):
+    function = edge_function(web_node)
+    created = associate(cloudfront, function.version)
+    for arn in (function.arn, function.version):
+        with refused("InvalidParameterValueException", created["Id"]):
+            function.client.delete_function(FunctionName=arn)
+    without = config(CallerReference=created["DistributionConfig"]["CallerReference"])
+    etag = cloudfront.get_distribution(Id=created["Id"])["ETag"]
+    cloudfront.update_distribution(Id=created["Id"], IfMatch=etag, DistributionConfig=without)
+    function.client.delete_function(FunctionName=function.arn)
 
 
 def test_tags_of_a_distribution_decide_access_to_it(web_node, cloudfront):

@@ -7,10 +7,21 @@ from types import SimpleNamespace
 import pytest
 
 import cluster as clusters
-from iam import unique
+from iam import LAMBDA_TRUST, iam_client, unique
 from pebble import self_signed
 from test_iam_operations import catalog_voters
-from web import Endpoint, Function, HttpApi, Upstream, connect, fetch, log_lines, served_certificate, stream
+from web import (
+    Endpoint,
+    Function,
+    HttpApi,
+    Upstream,
+    connect,
+    edge_function,
+    fetch,
+    log_lines,
+    served_certificate,
+    stream,
+)
 
 HOOKS = ["viewer-request", "origin-request", "origin-response", "viewer-response"]
 # Both functions append their event type to the header `x-hooks`.
@@ -80,8 +91,7 @@ def javascript(cluster, statements, hooks=("viewer-request",), name=None):
 @pytest.fixture(scope="module")
 def lambdas(web_node):
     """The settings that associate `PYTHON` with all four hooks."""
-    function = Function(web_node, PYTHON, is_permitted=False, Publish=True)
-    arn = function.arn.removesuffix(":1") + ":1"
+    arn = edge_function(web_node, PYTHON).version
     hooks = [{"EventType": hook, "LambdaFunctionARN": arn, "IncludeBody": "request" in hook} for hook in HOOKS]
     return {"LambdaFunctionAssociations": items(*hooks)}
 
@@ -125,6 +135,16 @@ def test_lambda_generates_responses_and_its_failures_end_the_request(web_node, s
         server.requests.clear()
         assert [site.get(headers={hook: code}).status for code in ("1 / 0", "message.clear()")] == [503, 502]
         assert bool(server.requests) == ("response" in hook)
+
+
+def test_lambda_does_not_run_once_its_role_no_longer_trusts_the_edge(web_node, server):
+    function = edge_function(web_node, PYTHON)
+    hook = {"EventType": "viewer-request", "LambdaFunctionARN": function.version}
+    site = Distribution(web_node, server.url, LambdaFunctionAssociations=items(hook))
+    assert site.get().status == 200
+    role = function.client.get_function_configuration(FunctionName=function.name)["Role"].rsplit("/")[-1]
+    iam_client(web_node).update_assume_role_policy(RoleName=role, PolicyDocument=LAMBDA_TRUST)
+    assert site.get().status == 503
 
 
 def test_lambda_changes_the_origin_only_to_allowed_hosts(web_node, server, lambdas):

@@ -231,6 +231,14 @@ def test_cached_route_reaches_its_function_once_for_each_declared_key(api, web_f
     assert invocation(api.get("/?page=1")) != first
 
 
+def test_cache_key_parameters_that_are_not_utf_8_share_no_response(api, web_function):
+    declared = ["method.request.querystring.user", "method.request.header.x-user"]
+    api.route("GET /", web_function, {"cacheKeyParameters": declared}, requestParameters=dict.fromkeys(declared, False))
+    enable_cache(api)
+    assert invocation(api.get("/?user=M%FCller")) != invocation(api.get("/?user=M%F6ller"))
+    assert len({invocation(api.get(headers={"x-user": name})) for name in ("M\xfcller", "M\xf6ller")}) == 2
+
+
 def test_cache_key_parameter_without_a_mapping_is_refused(api, web_function):
     name = "integration.request.header.Authorization"
     with refused("BadRequestException", name):

@@ -259,6 +259,22 @@ def test_chat_on_three_nodes_survives_a_kill_and_ends_without_a_majority(start, 
 
 
 @pytest.mark.slow
+def test_restart_after_a_kill_does_not_deliver_disconnect_to_a_function_that_may_not_be_invoked(start):
+    cluster = start(1)
+    api, handler = create_api(cluster), Function(cluster, HANDLER, is_permitted=False)
+    statement = handler.permit()
+    api.route("$disconnect", handler)
+    with api.open() as client:
+        ask(client, "id")
+        handler.client.remove_permission(FunctionName=handler.name, StatementId=statement)
+        cluster.kill()
+    cluster.nodes[0].start()
+    cluster.nodes[0].wait_ready()
+    wait_until(lambda: cluster.metric("stator_websocket_recovered_disconnects_total"), description="the recovery")
+    assert "discarded the $disconnect event" in cluster.nodes[0].log.read_text()
+
+
+@pytest.mark.slow
 def test_restart_after_a_kill_delivers_disconnect(start):
     cluster = start(1)
     api, handler = create_api(cluster), Function(cluster, HANDLER)

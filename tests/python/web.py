@@ -24,7 +24,7 @@ from botocore.credentials import Credentials
 
 from cluster import wait_until
 from execution_role import ROLE, create_role_in
-from iam import trust_policy, unique
+from iam import allow, create_role, trust_policy, unique
 
 ACCOUNT = "000000000000"
 PRINCIPAL = "apigateway.amazonaws.com"
@@ -203,6 +203,14 @@ class Function:
 
     def log_lines(self, text):
         return log_lines(self.cluster, f"/aws/lambda/{self.name}", text)
+
+
+def edge_function(cluster, code=ECHO):
+    """Returns a function whose role trusts Lambda@Edge. Its attribute `version` is the ARN of version 1."""
+    trust = trust_policy(Service=["lambda.amazonaws.com", "edgelambda.amazonaws.com"])
+    function = Function(cluster, code, is_permitted=False, Role=create_role(cluster, allow("logs:*"), trust=trust))
+    function.version = function.client.publish_version(FunctionName=function.name)["FunctionArn"]
+    return function
 
 
 class HttpApi(Endpoint):

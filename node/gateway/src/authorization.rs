@@ -16,7 +16,10 @@ use crate::{
 use parking_lot::Mutex;
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
-use stator_iam::{Iam, Identity, denial_message, session::Session};
+use stator_iam::{
+    Iam, Identity, StoredCaller, StoredCredential, denial_message,
+    session::{ParentKey, Session},
+};
 use stator_policy::{Action, Caller, Context, Denial, Keys, Kind, Layer, Permissions, Policy, Request, decide};
 use std::{
     borrow::Cow,
@@ -274,14 +277,11 @@ impl Call<'_> {
         let (Some(denied), Some(signer)) = (self.evaluate(action, resource, context)?, self.signer()?) else {
             return Ok(());
         };
-        // Ask each policy, because a decision that exceeds its budget is an implicit denial that may hide a `Deny`.
         let catalog = self.gateway.tables.catalog();
         let stored = resource.policy(&catalog).map(|stored| self.gateway.policies.get(stored)).transpose()?;
         let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: false };
         let request = self.policy_request(&signer.identity.caller, action, &denied.arn, &signer.owner, &context);
-        let Permissions { identity, boundary, session } = &signer.identity.permissions;
-        let own = identity.iter().chain(boundary).chain(session.iter().flatten()).map(|named| &named.policy);
-        let is_explicit = own.chain(&stored).any(|policy| policy.denies(&request, boundary.is_some()));
+        let is_explicit = signer.identity.permissions.deny(&request, stored.as_deref());
         self.record(action, is_explicit.then_some(denied), || None)
     }
 
@@ -300,6 +300,28 @@ impl Call<'_> {
     /// `MissingAuthenticationToken` for an unsigned request, or the error with which the request was rejected.
     pub fn identity(&self) -> Result<Option<Arc<Identity>>, Error> {
         Ok(self.signer()?.map(|principal| principal.identity.clone()))
+    }
+
+    /// Returns the caller for work that continues after the reply, or `None` if authentication is disabled.
+    ///
+    /// # Errors
+    /// As for [`identity`](Call::identity), or `UnrecognizedClient` if the credential has just been revoked.
+    pub fn stored_caller(&self) -> Result<Option<StoredCaller>, Error> {
+        let (Some(signer), Sender::Signed(signed)) = (self.signer()?, self.sender()?) else { return Ok(None) };
+        let caller = &signer.identity.caller;
+        let credential = match &signer.kind {
+            CredentialKind::LongTerm => ParentKey::of(&self.gateway.tables.catalog(), &signed.caller.access_key)
+                .map(StoredCredential::AccessKey),
+            CredentialKind::Sts(session) => Some(StoredCredential::Sts(Session::clone(session))),
+            CredentialKind::Service => caller.role_session().map(|(role_arn, name)| StoredCredential::Function {
+                role_arn: role_arn.to_owned(),
+                role_id: caller.unique_id().map(str::to_owned),
+                name: name.to_owned(),
+                keys: caller.keys().entries().to_vec(),
+            }),
+        };
+        let Peer { address: source, is_secure, .. } = self.peer;
+        Ok(Some(StoredCaller { credential: credential.ok_or(Error::UnrecognizedClient)?, source, is_secure }))
     }
 
     /// Returns the session if the request was signed with temporary credentials from STS.

@@ -8,7 +8,7 @@ use stator_aws::{
     sigv4::{self, SignedRequest},
 };
 use stator_iam::{Identity, denial_message};
-use stator_policy::{Action, Caller, Context, Permissions, Policy, Request, decide};
+use stator_policy::{Action, Caller, Context, Keys, Permissions, Policy, Request, decide};
 use std::sync::Arc;
 
 /// The client of one request to the public listener.
@@ -87,11 +87,25 @@ impl PublicCaller {
         let (now_ms, Peer { is_secure, address: source, .. }) = (self.now_ms, self.peer);
         let request = Request { caller, action, resource, now_ms, is_secure, source, region: &self.region, context };
         let Err(denial) = decide(&request, permissions, policy) else { return Ok(()) };
-        // Ask each policy, because a decision that exceeds its budget is an implicit denial that may hide a `Deny`.
-        let Permissions { identity, boundary, session } = permissions;
-        let own = identity.iter().chain(boundary).chain(session.iter().flatten()).map(|named| &*named.policy);
-        let is_explicit = own.chain(policy).any(|policy| policy.denies(&request, boundary.is_some()));
+        let is_explicit = permissions.deny(&request, policy);
         Err(AccessDenial { is_explicit, message: denial_message(denial, permissions, &request) })
+    }
+
+    /// Like [`authorize`](PublicCaller::authorize), for an action that AWS decides without the resource's tags. `tags`
+    /// are their condition keys, which only `Deny` statements see.
+    pub fn authorize_tagged(
+        &self,
+        action: Action<'_>,
+        resource: (&str, Option<&Policy>),
+        context: &dyn Context,
+        tags: &Keys,
+    ) -> Result<(), AccessDenial> {
+        self.authorize(action, resource, context)?;
+        if tags.entries().is_empty() {
+            return Ok(());
+        }
+        self.authorize(action, resource, &(tags, context))
+            .or_else(|denial| if denial.is_explicit { Err(denial) } else { Ok(()) })
     }
 }
 

@@ -10,10 +10,9 @@ use hyper::body::Body;
 use parking_lot::Mutex;
 use stator_aws::Error;
 use stator_iam::{
-    Iam, Identity,
+    ServiceRole,
     session::{Credentials, Principal, RoleSession, Session, SessionKey},
 };
-use stator_policy::{Action, Caller, Keys, Permissions};
 use std::{collections::BTreeMap, sync::Arc};
 
 const SESSION_LIFETIME_MS: u64 = 15 * 60 * 1_000;
@@ -90,7 +89,7 @@ impl RoleClient {
         head.headers.insert(header::HOST, HeaderValue::from_static("localhost"));
         let sender = if gateway.authenticator.is_enabled() {
             let (owner, now_ms) = (gateway.owner()?, gateway.environment.clock.wall_ms());
-            let credentials = self.assume(gateway, (role_arn, source_arn), &owner.account_id, now_ms)?;
+            let credentials = self.assume(gateway, (role_arn, source_arn), now_ms)?;
             gateway.authenticator.sender_of(&credentials, &owner.region)?
         } else {
             Sender::Anyone
@@ -114,19 +113,11 @@ impl RoleClient {
         &self,
         gateway: &Gateway,
         (role_arn, source_arn): (&str, &str),
-        account: &str,
         now_ms: u64,
     ) -> Result<Arc<Credentials>, Error> {
         let catalog = gateway.tables.catalog();
-        let missing = || Error::AccessDenied(format!("The role {role_arn} does not exist"));
-        let role = catalog.section::<Iam>().role_with_arn(role_arn).ok_or_else(missing)?;
-        let service = Identity { caller: Caller::service(account, self.service), permissions: Permissions::default() };
-        let keys = Keys::default().with("aws:SourceArn", [source_arn]).with("aws:SourceAccount", [account]);
-        let action = Action { service: "sts", name: "AssumeRole" };
-        service
-            .authorize(&catalog, action, &role.meta.arn, Some(role.trust_policy().as_ref()), &keys, now_ms)
-            .map_err(Error::AccessDenied)?;
-
+        let role = ServiceRole { service: self.service, source_arn, role_arn };
+        let role = role.check_trust(&catalog, now_ms).map_err(Error::AccessDenied)?;
         let (version, mut cache) = ((catalog.revision(), now_ms / REUSE_MS), self.cache.lock());
         if cache.version != version || cache.by_role_id.len() >= SESSIONS_MAX {
             *cache = Cache { version, ..Cache::default() };

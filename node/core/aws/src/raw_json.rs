@@ -27,6 +27,24 @@ pub fn check(json: &str) -> Result<&str> {
     serde_json::from_str::<IgnoredAny>(json).map(|_| json.trim_ascii())
 }
 
+/// Turns each integer that 64 bits cannot hold into a string of its digits. `serde_json::Value` would round it, so that
+/// two ids could become one.
+pub fn quote_large_integers(json: &[u8]) -> Vec<u8> {
+    let (mut quoted, mut is_in_string, mut is_escaped) = (Vec::with_capacity(json.len()), false, false);
+    let is_in_number = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
+    for token in json.chunk_by(|a, b| is_in_number(a) && is_in_number(b)) {
+        let digits = token.strip_prefix(b"-").unwrap_or(token);
+        let fits =
+            || str::from_utf8(token).is_ok_and(|text| text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok());
+        let is_large = !is_in_string && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) && !fits();
+        let quote: &[u8] = if is_large { b"\"" } else { b"" };
+        quoted.extend(quote.iter().chain(token).chain(quote));
+        is_in_string ^= token == b"\"" && !is_escaped;
+        is_escaped = token == b"\\" && !is_escaped;
+    }
+    quoted
+}
+
 /// Returns the text of each element. Fails unless `json` is an array.
 pub fn elements(json: &str) -> Result<Vec<&str>> {
     let mut elements = Vec::new();
@@ -128,6 +146,17 @@ mod tests {
     fn elements_accepts_a_value_deeper_than_the_limit_of_serde_json() {
         let deep = "[".repeat(1_000) + &"]".repeat(1_000);
         assert_eq!(elements(&deep).unwrap(), [&deep[1..1_999]]);
+    }
+
+    #[test]
+    fn only_integers_beyond_64_bits_and_outside_strings_are_quoted() {
+        let quoted = |json: &str| String::from_utf8(quote_large_integers(json.as_bytes())).unwrap();
+        assert_eq!(
+            quoted(r#"["\\",18446744073709551616,-9223372036854775809]"#),
+            r#"["\\","18446744073709551616","-9223372036854775809"]"#
+        );
+        let kept = r#"[18446744073709551615,true,1e30,100000000000000000001.5,"\" 100000000000000000001"]"#;
+        assert_eq!(quoted(kept), kept);
     }
 
     proptest! {

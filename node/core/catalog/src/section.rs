@@ -79,9 +79,38 @@ pub trait Section: Data + Default + Record {
         Vec::new()
     }
 
+    /// Returns the resource-based policies and trust policies that are in effect. A user whom one names cannot be
+    /// renamed, so a section with a policy must implement this.
+    fn policies(&self) -> Vec<ListedPolicy> {
+        Vec::new()
+    }
+
+    /// Returns a resource that invokes this function without a resource-based policy, such as "the distribution E1".
+    /// The function cannot be deleted, because the next one with its name would be invoked. `version` is `None` for
+    /// any version.
+    fn user_of_function(&self, _name: &str, _version: Option<u64>) -> Option<String> {
+        None
+    }
+
     /// Returns whether this service stores an access key with this id. The catalog then accepts no key with that id.
     fn has_access_key(&self, _id: &str) -> bool {
         false
+    }
+}
+
+/// An element of [`Section::policies`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedPolicy {
+    /// Names the policy in a sentence, such as "the policy of the queue orders".
+    pub description: String,
+    /// The JSON of the policy, or of one of its statements.
+    pub document: Arc<str>,
+}
+
+impl ListedPolicy {
+    /// Returns the policy of a resource of a `kind` such as "queue".
+    pub fn of(kind: &str, name: &str, document: impl Into<Arc<str>>) -> ListedPolicy {
+        ListedPolicy { description: format!("the policy of the {kind} {name}"), document: document.into() }
     }
 }
 
@@ -161,6 +190,8 @@ pub struct Vtable {
     on_event: fn(&mut Catalog, Event<'_>),
     chains_in_use: fn(&Payload) -> Vec<(ChainId, u64)>,
     streams_in_use: fn(&Payload) -> Vec<TableId>,
+    policies: fn(&Payload) -> Vec<ListedPolicy>,
+    user_of_function: fn(&Payload, &str, Option<u64>) -> Option<String>,
     has_access_key: fn(&Payload, &str) -> bool,
     refusal_text: fn(&Payload) -> Option<String>,
 }
@@ -193,6 +224,8 @@ impl Vtable {
             on_event: S::on_event,
             chains_in_use: |state| state.typed::<S>().chains_in_use(),
             streams_in_use: |state| state.typed::<S>().streams_in_use(),
+            policies: |state| state.typed::<S>().policies(),
+            user_of_function: |state, name, version| state.typed::<S>().user_of_function(name, version),
             has_access_key: |state, id| state.typed::<S>().has_access_key(id),
             refusal_text: |refusal| refusal.get::<S::Refusal>().map(ToString::to_string),
         }
@@ -338,6 +371,21 @@ impl Catalog {
     pub(crate) fn chains_in_use(&self) -> impl Iterator<Item = (ChainId, u64)> {
         self.sections.values().flat_map(|state| (state.section.chains_in_use)(state))
     }
+}
+
+/// Returns the policies of all tables, of the streams that are readable at `now_ms`, and of all services.
+pub fn policies(catalog: &Catalog, now_ms: u64) -> impl Iterator<Item = ListedPolicy> {
+    let tables = catalog.tables().map(|table| ("table", table, None));
+    let streams = catalog.streams(now_ms).map(|(table, stream)| ("stream of the table", table, Some(stream.label)));
+    let own = tables.chain(streams).filter_map(|(kind, table, stream)| {
+        Some(ListedPolicy::of(kind, &table.name, catalog.resource_policies().get(table.id, stream)?.document.clone()))
+    });
+    own.chain(catalog.sections.values().flat_map(|state| (state.section.policies)(state)))
+}
+
+/// Returns a resource that keeps a function from being deleted. See [`Section::user_of_function`].
+pub fn user_of_function(catalog: &Catalog, name: &str, version: Option<u64>) -> Option<String> {
+    catalog.sections.values().find_map(|state| (state.section.user_of_function)(state, name, version))
 }
 
 /// Returns whether any service stores an access key with this id. See [`Section::has_access_key`].

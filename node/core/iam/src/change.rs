@@ -6,7 +6,11 @@ use crate::{
     state::references,
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, deleted_secrets::Secrets, section::Section};
+use stator_catalog::{
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    deleted_secrets::Secrets,
+    section::{ListedPolicy, Section},
+};
 
 /// A change of the IAM section. It names an existing entity by its unique id, so that it cannot affect an entity that
 /// was created under the same name after the request was authorized. The proposer validates names and documents.
@@ -64,6 +68,15 @@ impl Section for Iam {
             advance_revision(catalog, at);
         }
         Ok(outcome)
+    }
+
+    fn policies(&self) -> Vec<ListedPolicy> {
+        let roles = self.list(EntityKind::Role).filter_map(Entity::as_role);
+        let listed = roles.map(|role| ListedPolicy {
+            description: format!("the trust policy of the role {}", role.meta.name),
+            document: role.trust.text().into(),
+        });
+        listed.collect()
     }
 
     stator_catalog::section_vtable!();

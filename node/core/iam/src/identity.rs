@@ -18,17 +18,6 @@ pub fn credential(catalog: &Catalog, access_key: &str) -> Option<Credential> {
     Some(Credential { secret: secret.0.clone(), session_token: None, disabled })
 }
 
-/// Returns whether the role exists and trusts a service such as `lambda.amazonaws.com`.
-pub fn service_may_assume(catalog: &Catalog, service: &str, role_arn: &str, now_ms: u64) -> bool {
-    let (Some(cluster), Some(role)) = (catalog.identity(), catalog.section::<Iam>().role_with_arn(role_arn)) else {
-        return false;
-    };
-    let caller = Caller::service(&cluster.account_id, service);
-    let (service, trust) = (Identity { caller, permissions: Permissions::default() }, role.trust_policy());
-    let action = Action { service: "sts", name: "AssumeRole" };
-    service.authorize(catalog, action, &role.meta.arn, Some(trust.as_ref()), &(), now_ms).is_ok()
-}
-
 /// A caller with its policies, as of one revision of the catalog.
 #[derive(Clone)]
 pub struct Identity {
@@ -72,30 +61,18 @@ impl Identity {
         Some(Identity { caller, permissions: iam.permissions(meta, policies) })
     }
 
-    /// Returns the identity of a session that a service such as `lambda.amazonaws.com` holds. If the role is missing or
-    /// does not trust the service, the identity is denied everything. Before the first adoption, a missing role has
-    /// `StatorUnrestrictedAccess` instead.
-    pub fn of_service_role(
-        catalog: &Catalog,
-        service: &str,
-        role_arn: &str,
-        session_name: &str,
-        now_ms: u64,
-    ) -> Identity {
+    /// Returns the identity of a function whose role is missing or does not trust Lambda. It is denied everything.
+    /// Before the first adoption, a missing role has `StatorUnrestrictedAccess` instead.
+    pub fn of_unusable_role(catalog: &Catalog, role_arn: &str, session_name: &str) -> Identity {
         let iam = catalog.section::<Iam>();
         let account = catalog.identity().map_or("", |identity| identity.account_id.as_str());
-        let role = iam.role_with_arn(role_arn);
-        let identity = Identity::of_role(catalog, role_arn, session_name)
-            .filter(|_| service_may_assume(catalog, service, role_arn, now_ms));
-        identity.unwrap_or_else(|| {
-            let permissions = if role.is_none() && !iam.has_adopted_roles() {
-                iam.unrestricted()
-            } else {
-                // An explicit denial, because a resource-based policy could otherwise allow the session by its ARN.
-                Permissions { identity: vec![deny_all(UNUSABLE_ROLE)], ..Permissions::default() }
-            };
-            Identity { caller: Caller::session(account, role_arn, session_name), permissions }
-        })
+        let permissions = if iam.role_with_arn(role_arn).is_none() && !iam.has_adopted_roles() {
+            iam.unrestricted()
+        } else {
+            // An explicit denial, because a resource-based policy could otherwise allow the session by its ARN.
+            Permissions { identity: vec![deny_all(UNUSABLE_ROLE)], ..Permissions::default() }
+        };
+        Identity { caller: Caller::session(account, role_arn, session_name), permissions }
     }
 
     /// Decides a request that a node makes for this identity in the background.
@@ -119,8 +96,8 @@ impl Identity {
     }
 }
 
-/// Returns the message for a denied caller with these permissions. If [`Identity::of_service_role`] found no usable
-/// role, the message says so, because the explicit denial comes from no policy that an operator could find.
+/// Returns the message for a denied caller with these permissions. For [`Identity::of_unusable_role`], the
+/// message names that cause, because the explicit denial comes from no policy that an operator could find.
 pub fn denial_message(denial: Denial, permissions: &Permissions, request: &Request<'_>) -> String {
     if permissions.identity.iter().any(|policy| &*policy.name == UNUSABLE_ROLE) {
         let message = Denial::Implicit(Layer::Identity).message(request);
@@ -129,7 +106,7 @@ pub fn denial_message(denial: Denial, permissions: &Permissions, request: &Reque
     denial.message(request)
 }
 
-fn deny_all(name: &str) -> NamedPolicy {
+pub(crate) fn deny_all(name: &str) -> NamedPolicy {
     NamedPolicy { name: name.into(), policy: Arc::new(Policy::deny_all()) }
 }
 

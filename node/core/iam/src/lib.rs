@@ -14,8 +14,10 @@ pub mod managed;
 pub mod quotas;
 mod refusal;
 pub mod replication;
+mod service_role;
 pub mod session;
 mod state;
+mod stored_caller;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -27,9 +29,11 @@ pub use entity::{
     Entity, EntityKind, Group, ManagedPolicy, Metadata, Policies, PolicyVersion, Provider, Role, User, UserKey,
     unique_id,
 };
-pub use identity::{Identity, credential, denial_message, service_may_assume};
+pub use identity::{Identity, credential, denial_message};
 pub use refusal::IamRefusal;
+pub use service_role::ServiceRole;
 pub use state::{Iam, Relation};
+pub use stored_caller::{StoredCaller, StoredCredential};
 pub use update::Update;
 
 /// Enables this process to decode the IAM sections. Idempotent.

@@ -9,10 +9,10 @@ mod token;
 
 pub use token::{Credentials, SessionKey, TOKEN_BYTES_MAX, TokenTooLarge};
 
-use crate::{Iam, Identity};
+use crate::{Iam, Identity, identity::deny_all};
 use serde::{Deserialize, Serialize};
 use stator_catalog::Catalog;
-use stator_policy::{Caller, Kind, NamedPolicy, Policy};
+use stator_policy::{Caller, EVERY_VALUE, Kind, NamedPolicy, Policy};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -69,8 +69,9 @@ pub struct RoleSession {
     pub name: String,
     /// The text of the inline session policy.
     pub policy: Option<String>,
-    /// The ARNs of the managed session policies. Their current default versions apply.
-    pub policy_arns: Vec<String>,
+    /// The unique ids of the managed session policies by ARN, so that a new policy with the same ARN does not revive
+    /// the session. Their current default versions apply.
+    pub policy_ids: BTreeMap<String, String>,
     /// The session tags. They replace the role's tags whose keys are equal apart from ASCII case.
     pub tags: BTreeMap<String, String>,
     /// The keys in `tags` that chained sessions inherit.
@@ -110,26 +111,29 @@ pub fn open(
     SessionKey::of(catalog, now_ms).ok_or(SessionError::Invalid)?.open(access_key, token, now_ms)
 }
 
-/// Adds the condition keys that all temporary credentials have. Returns `None` if `issued_ms` is not a valid date.
-pub fn with_session_keys(caller: Caller, issued_ms: u64) -> Option<Caller> {
-    let issued = OffsetDateTime::from_unix_timestamp_nanos(i128::from(issued_ms) * 1_000_000).ok()?;
-    let caller = caller.with_key("aws:TokenIssueTime", vec![issued.format(&Rfc3339).ok()?]);
-    Some(caller.with_key("aws:MultiFactorAuthPresent", vec!["false".to_owned()]))
+impl Identity {
+    /// Adds the condition keys that all temporary credentials have. `issued_ms` is their `aws:TokenIssueTime`.
+    pub fn with_session_keys(self, issued_ms: u64) -> Identity {
+        let issued = OffsetDateTime::from_unix_timestamp_nanos(i128::from(issued_ms) * 1_000_000).ok();
+        let issued = issued.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_else(|| EVERY_VALUE.to_owned());
+        let caller = self.caller.with_key("aws:TokenIssueTime", vec![issued]);
+        Identity { caller: caller.with_key("aws:MultiFactorAuthPresent", vec!["false".to_owned()]), ..self }
+    }
 }
 
 impl Session {
     /// Returns the session's identity with its current permissions, or `None` once the role is deleted or the parent
     /// key is deleted or inactive. It parses the inline session policy, so cache the result.
     pub fn identity(&self, catalog: &Catalog) -> Option<Identity> {
-        if self.parent_key.as_ref().is_some_and(|key| ParentKey::of(catalog, &key.id).as_ref() != Some(key)) {
+        if self.parent_key.as_ref().is_some_and(|key| !key.is_valid(catalog)) {
             return None;
         }
-        let Identity { caller, permissions } = match &self.principal {
+        let identity = match &self.principal {
             Principal::KeyOwner => Identity::of_access_key(catalog, &self.parent_key.as_ref()?.id)?,
             Principal::Role(session) => session.identity(catalog)?,
             Principal::Unauthenticated => return None,
         };
-        Some(Identity { caller: with_session_keys(caller, self.issued_ms)?, permissions })
+        Some(identity.with_session_keys(self.issued_ms))
     }
 
     /// Returns whether the session may call the IAM API. As at AWS, credentials from GetSessionToken may not, because
@@ -153,6 +157,10 @@ impl ParentKey {
         let credential = crate::credential(catalog, id).filter(|credential| !credential.disabled)?;
         let hash = ring::digest::digest(&ring::digest::SHA256, credential.secret.as_bytes());
         Some(ParentKey { id: id.to_owned(), fingerprint: *hash.as_ref().first_chunk()? })
+    }
+
+    pub(crate) fn is_valid(&self, catalog: &Catalog) -> bool {
+        ParentKey::of(catalog, &self.id).as_ref() == Some(self)
     }
 }
 
@@ -181,7 +189,7 @@ impl RoleSession {
 
     /// Returns the session policies, or `None` if none was given. A deleted managed policy denies everything.
     fn policies(&self, iam: &Iam) -> Option<Vec<NamedPolicy>> {
-        if self.policy.is_none() && self.policy_arns.is_empty() {
+        if self.policy.is_none() && self.policy_ids.is_empty() {
             return None;
         }
         let inline = self.policy.iter().map(|text| {
@@ -189,7 +197,11 @@ impl RoleSession {
             let policy = Policy::parse(text, Kind::Identity).unwrap_or_else(|_| Policy::deny_all());
             NamedPolicy { name: INLINE_POLICY_NAME.into(), policy: Arc::new(policy) }
         });
-        let managed = self.policy_arns.iter().map(|arn| iam.named_policy(arn));
+        let managed = self.policy_ids.iter().map(|(arn, id)| {
+            iam.policy(arn)
+                .filter(|policy| policy.meta.id == *id)
+                .map_or_else(|| deny_all(arn), |policy| policy.named())
+        });
         Some(inline.chain(managed).collect())
     }
 }

@@ -74,8 +74,13 @@ fn key_may(catalog: &Catalog, id: &str, action: &str) -> bool {
     Identity::of_access_key(catalog, id).is_some_and(|identity| may(catalog, &identity, action))
 }
 
+fn function_identity(catalog: &Catalog, role_arn: &str) -> Identity {
+    let session = ServiceRole { service: LAMBDA_SERVICE, source_arn: "f", role_arn }.assume(catalog, "f", 1);
+    session.unwrap_or_else(|_| Identity::of_unusable_role(catalog, role_arn, "f"))
+}
+
 fn function_may(catalog: &Catalog, role: &str, action: &str) -> bool {
-    may(catalog, &Identity::of_service_role(catalog, LAMBDA_SERVICE, role, "f", 1), action)
+    may(catalog, &function_identity(catalog, role), action)
 }
 
 #[test]
@@ -288,7 +293,7 @@ fn deny_on_any_arn_of_an_adopted_role_applies_whichever_arn_a_function_names() {
         let text = format!(r#"{{"Statement":{{"Effect":"Deny","Action":"*","Resource":"*",{members}}}}}"#);
         let policy = Policy::parse(&text, Kind::Resource).unwrap();
         for role in [real, alias] {
-            let identity = Identity::of_service_role(&catalog, LAMBDA_SERVICE, role, "f", 1);
+            let identity = function_identity(&catalog, role);
             let action = Action { service: "dynamodb", name: "GetItem" };
             let decision = identity.authorize(&catalog, action, "*", Some(&policy), &(), 1);
             assert_eq!(decision.is_err(), is_denied, "{role}: {members}");

@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_iam::{Iam, Identity};
+use stator_iam::{Identity, ServiceRole};
 use stator_messages::{Appended, Origin};
 use stator_policy::{Action, Caller, Context, Keys, Permissions, Policy};
 use std::{collections::BTreeMap, sync::Arc};
@@ -167,29 +167,11 @@ impl Sender {
         Sender { identity: Ok(Some(identity)), keys, role: None }
     }
 
-    /// Returns whether a role exists and trusts `service` to assume it for the resource `source_arn`.
-    pub fn may_assume(catalog: &Catalog, (service, source_arn): (&str, &str), role_arn: &str, now_ms: u64) -> bool {
-        catalog.section::<Iam>().role_with_arn(role_arn).is_some_and(|role| {
-            let action = Action { service: "sts", name: "AssumeRole" };
-            let resource = (role.meta.arn.as_str(), Some(role.trust_policy().as_ref()));
-            Sender::service(catalog, service, source_arn).authorize(catalog, action, resource, &(), now_ms).is_ok()
-        })
-    }
-
-    /// Returns a session of a role that `service` assumes for the resource `source_arn`. It is denied everything unless
-    /// the service [may assume](Sender::may_assume) the role.
-    pub fn role(
-        catalog: &Catalog,
-        (service, source_arn): (&str, &str),
-        role_arn: &str,
-        session_name: &str,
-        now_ms: u64,
-    ) -> Sender {
-        let identity = Identity::of_role(catalog, role_arn, session_name)
-            .filter(|_| Sender::may_assume(catalog, (service, source_arn), role_arn, now_ms))
-            .ok_or_else(|| format!("the role {role_arn} does not exist, or does not trust {service} for {source_arn}"));
+    /// Returns a session of a role. It is denied everything unless the service may assume the role.
+    pub fn role(catalog: &Catalog, role: ServiceRole<'_>, session_name: &str, now_ms: u64) -> Sender {
+        let identity = role.assume(catalog, session_name, now_ms);
         let [service, source_arn, role_arn, session_name] =
-            [service, source_arn, role_arn, session_name].map(str::to_owned);
+            [role.service, role.source_arn, role.role_arn, session_name].map(str::to_owned);
         let role = Some(AssumedRole { service, source_arn, role_arn, session_name });
         Sender { identity: identity.map(Some), keys: Keys::default(), role }
     }
@@ -197,7 +179,7 @@ impl Sender {
     /// Returns the sender with the policies that its [role](Sender::role) has in `catalog`. Others are unchanged.
     pub fn refreshed(&self, catalog: &Catalog, now_ms: u64) -> Sender {
         let Some(AssumedRole { service, source_arn, role_arn, session_name }) = &self.role else { return self.clone() };
-        Sender::role(catalog, (service, source_arn), role_arn, session_name, now_ms)
+        Sender::role(catalog, ServiceRole { service, source_arn, role_arn }, session_name, now_ms)
     }
 
     /// Returns the sender's unique id, as in the `SenderId` of SQS, or `None` for a trusted sender.

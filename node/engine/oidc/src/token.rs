@@ -2,7 +2,9 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, TokenData, dangerous::insecure_decode};
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
+use stator_aws::raw_json::quote_large_integers;
 
 /// Maximum length of a token, as in AssumeRoleWithWebIdentity.
 pub const TOKEN_BYTES_MAX: usize = 20_000;
@@ -67,7 +69,10 @@ impl<'t> Token<'t> {
     pub fn parse(text: &'t str) -> Result<Token<'t>, TokenError> {
         let text = (text.len() <= TOKEN_BYTES_MAX).then(|| text.trim_ascii()).ok_or(TokenError::Malformed)?;
         // The claims name the issuer, so they must be read before the signature can be checked.
-        let TokenData { header, claims } = insecure_decode(text).map_err(|_| decoding_error(text))?;
+        let TokenData { header, .. } = insecure_decode::<IgnoredAny>(text).map_err(|_| decoding_error(text))?;
+        let payload = text.split('.').nth(1).and_then(|payload| URL_SAFE_NO_PAD.decode(payload).ok());
+        let claims = payload.and_then(|payload| serde_json::from_slice(&quote_large_integers(&payload)).ok());
+        let claims = claims.ok_or(TokenError::Malformed)?;
         if !ALGORITHMS.contains(&header.alg) {
             return Err(TokenError::UnsupportedAlgorithm);
         }

@@ -71,7 +71,8 @@ fn issue_refuses_a_session_that_exceeds_the_token_size() {
 #[test]
 fn session_policies_restrict_the_session_even_if_their_managed_policy_is_gone() {
     assert_eq!(RoleSession::default().policies(&Iam::default()), None);
-    let session = RoleSession { policy_arns: vec!["arn:aws:iam::1:policy/gone".into()], ..RoleSession::default() };
+    let policy_ids = [("arn:aws:iam::1:policy/gone".into(), "ANPA1".into())].into();
+    let session = RoleSession { policy_ids, ..RoleSession::default() };
     assert_eq!(*session.policies(&Iam::default()).unwrap()[0].policy, Policy::deny_all());
 }
 

@@ -41,8 +41,8 @@ impl IdentitySource {
             .ok_or_else(|| ControlError::BadRequest(format!("Invalid identity source expression: {expression}")))
     }
 
-    /// Fails if the value is missing or empty. Also fails if it is repeated, even with `_` for `-` in a header's name,
-    /// because the backend might then read another value than the one that was authorized.
+    /// Fails if the value is missing or empty. Also fails if it is not UTF-8, or is repeated, even with `_` for `-` in
+    /// a header's name, because the backend might then read another value than the one that was authorized.
     fn read<'c>(&self, context: &'c Context<'_>) -> Result<Cow<'c, str>, GatewayError> {
         let has_alias = |name| context.request.headers.keys().any(|other| are_header_aliases(other, name));
         let value = match self {
@@ -53,7 +53,9 @@ impl IdentitySource {
             IdentitySource::Context(name) => context.variable(name),
             IdentitySource::StageVariable(name) => context.stage.variables.get(name).map(Cow::from),
         };
-        value.filter(|value| !value.is_empty()).ok_or(GatewayError::Unauthorized)
+        value
+            .filter(|value| !value.is_empty() && !value.contains(char::REPLACEMENT_CHARACTER))
+            .ok_or(GatewayError::Unauthorized)
     }
 }
 

@@ -253,10 +253,16 @@ impl CompiledIntegration {
     ///
     /// Of the query and the headers, only the declared parameters count, and those that select the body's encoding.
     /// Unlike on AWS, the path always counts, because authorization depends on it.
-    pub fn cache_key(&self, context: &Context<'_>, generation: u64) -> Result<Vec<u8>, GatewayError> {
+    ///
+    /// Returns `None` if the request must bypass the cache, because a declared parameter is not UTF-8. All such bytes
+    /// read as U+FFFD, but the backend can tell them apart.
+    pub fn cache_key(&self, context: &Context<'_>, generation: u64) -> Result<Option<Vec<u8>>, GatewayError> {
         let (StageContext { api_id, name, deployment_id, variables, .. }, request) = (context.stage, context.request);
         let declared = self.cache_key.iter().map(|expression| expression.inputs(Message::request(context)));
         let declared: Vec<_> = declared.collect::<Result<_, _>>()?;
+        if declared.iter().flatten().any(|value| value.contains(char::REPLACEMENT_CHARACTER)) {
+            return Ok(None);
+        }
         let encoding = (
             media::accepts_binary(context),
             request.join(&header::ACCEPT_ENCODING, ",").filter(|_| self.is_http_proxy()),
@@ -269,6 +275,7 @@ impl CompiledIntegration {
         let is_presigned = request.query_values("X-Amz-Signature").next().is_some();
         let access_key = context.iam.as_ref().filter(|_| is_presigned).map(|signer| &signer.access_key);
         serde_json::to_vec(&(stage, request.method.as_str(), context.path, encoding, declared, access_key))
+            .map(Some)
             .map_err(misconfigured)
     }
 }

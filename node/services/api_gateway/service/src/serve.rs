@@ -18,6 +18,7 @@ mod response_cache;
 mod websocket;
 
 pub use certificates::DomainCertificates;
+pub(crate) use function::authorized_target;
 pub use redirect::HttpsRedirect;
 
 use crate::{Connections, limits::Limits};

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{Section, Unused},
+    section::{ListedPolicy, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -66,6 +66,15 @@ pub struct StoredApi {
 }
 
 impl StoredApi {
+    /// Returns the API's tags, overridden by those of `stage` if it exists. Fails like [`Document::decode`].
+    pub fn tags(&self, stage: Option<&str>) -> Result<StringMap, ControlError> {
+        let mut tags = self.settings.decode()?.tags;
+        if let Some(stage) = stage.and_then(|name| self.stages.get(name)) {
+            tags.extend(stage.decode()?.tags);
+        }
+        Ok(tags)
+    }
+
     /// Decodes everything except the definitions of the deployments. Fails like [`Document::decode`].
     pub fn decode(&self) -> Result<Api, ControlError> {
         let stages = self.stages.iter().map(|(name, stage)| Ok((name.clone(), stage.decode()?)));
@@ -306,6 +315,18 @@ impl Section for Apis {
     fn apply(change: ApiChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         *catalog.section_mut::<Apis>() = catalog.section::<Apis>().changed(change, at.now_ms)?;
         Ok(Outcome::Done)
+    }
+
+    /// A stage serves the policy of its deployment, which may be older than the API's.
+    fn policies(&self) -> Vec<ListedPolicy> {
+        let of_api = |api: &Arc<StoredApi>| {
+            let staged =
+                api.stages.values().filter_map(|stage| api.deployments.get(&stage.decode().ok()?.deployment_id?));
+            let definitions = staged.map(|deployment| &deployment.definition).chain([&api.definition]);
+            let policies = definitions.filter_map(|definition| definition.decode().ok()?.policy);
+            Vec::from_iter(policies.map(|policy| ListedPolicy::of("API", &api.id, policy)))
+        };
+        self.apis().filter(|api| api.kind == ApiKind::Rest).flat_map(of_api).collect()
     }
 
     stator_catalog::section_vtable!();

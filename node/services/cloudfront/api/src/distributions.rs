@@ -7,7 +7,7 @@ use crate::{
 };
 use stator_acm_state::{Certificates, Status};
 use stator_aws::{pagination, rest::Response};
-use stator_cloudfront_state::{Association, Distribution, Write, distribution_arn};
+use stator_cloudfront_state::{Distribution, Write, distribution_arn};
 use stator_lambda_api::{FunctionReference, function_arn};
 use stator_lambda_state::LambdaCatalog;
 use std::{collections::BTreeSet, sync::Arc};
@@ -36,19 +36,11 @@ fn check_certificate(context: &Context<'_>, old: &Distribution, new: &Distributi
     require(is_valid, errors::INVALID_VIEWER_CERTIFICATE, message)
 }
 
-fn lambda_arns(distribution: &Distribution) -> BTreeSet<&str> {
-    let arns = distribution.associations().filter_map(|association| match association {
-        Association::Lambda { arn, .. } => Some(arn.as_str()),
-        Association::Function { .. } => None,
-    });
-    arns.collect()
-}
-
-/// Authorizes all associations, because any change can alter their events. A version that was associated before may
-/// have been deleted, so that the distribution can still be disabled.
+/// Authorizes all associations, because any change can alter their events. A version that was associated before is not
+/// checked further, so that a distribution whose function or role is lost can be disabled.
 fn check_lambda_functions(context: &Context<'_>, old: &Distribution, new: &Distribution) -> Answer<()> {
-    let previous = lambda_arns(old);
-    for arn in lambda_arns(new) {
+    let previous = BTreeSet::from_iter(old.lambda_arns());
+    for arn in BTreeSet::from_iter(new.lambda_arns()) {
         let invalid = || {
             let message = format!("{arn:.200} must be the ARN of a numbered version of a function in this cluster.");
             error(errors::INVALID_LAMBDA_FUNCTION_ASSOCIATION, message)
@@ -60,8 +52,12 @@ fn check_lambda_functions(context: &Context<'_>, old: &Distribution, new: &Distr
         }
         let function = context.catalog.functions().get(&reference.name);
         context.authorizer.authorize_lambda(arn, &function.map(|one| one.tags.clone()).unwrap_or_default())?;
-        if !previous.contains(arn) && function.is_none_or(|function| !function.versions.contains_key(&version)) {
-            return Err(invalid());
+        if !previous.contains(arn) {
+            let role = &function.and_then(|one| one.versions.get(&version)).ok_or_else(invalid)?.configuration.role;
+            let message = "The function execution role must be assumable with edgelambda.amazonaws.com as well as \
+                           lambda.amazonaws.com principals. Update the IAM role and try again.";
+            let is_trusted = context.authorizer.may_assume(&function_arn(&context.owner, &reference.name, None), role);
+            require(is_trusted, errors::INVALID_LAMBDA_FUNCTION_ASSOCIATION, message)?;
         }
     }
     Ok(())

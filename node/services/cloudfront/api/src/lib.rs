@@ -36,13 +36,16 @@ const PAGE_ITEMS_MAX: usize = 100;
 /// REST-XML has the error format of the query protocol.
 pub type Answer<T> = Result<T, QueryError>;
 
-/// Decides on the caller's permissions. Each method fails with `AccessDenied`.
+/// Decides on the caller's permissions. Each `authorize` method fails with `AccessDenied`.
 pub trait Authorizer {
     /// Authorizes `cloudfront:ACTION` on a resource with `tags`, for a request that asks for `change`.
     fn authorize(&self, action: Operation, arn: &str, tags: &Tags, change: &TagChange) -> Result<(), Error>;
 
     /// Authorizes the use of a function version with Lambda@Edge. `tags` are those of its function.
     fn authorize_lambda(&self, arn: &str, tags: &Tags) -> Result<(), Error>;
+
+    /// Returns whether a role trusts Lambda@Edge for the function with this unqualified ARN.
+    fn may_assume(&self, function_arn: &str, role_arn: &str) -> bool;
 }
 
 /// The inputs of an operation besides its request.

@@ -21,6 +21,8 @@ use stator_gateway::{
     Action, Call, Category, ErrorReply, Gateway, Handler, Keys, PublicEndpoint, ReplyBody, RequestId, RequestMemory,
     Service, reply, signed_service,
 };
+use stator_iam::ServiceRole;
+use stator_lambda_service::EDGE_SERVICE;
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);
@@ -55,7 +57,15 @@ impl Authorizer for Caller<'_, '_> {
     fn authorize_lambda(&self, arn: &str, tags: &Tags) -> Result<(), Error> {
         let keys = Keys::default().with_resource_tags(tags);
         self.0.authorize_with(Action { service: "lambda", name: "GetFunction" }, &arn, &keys)?;
-        self.0.authorize_with(Action { service: "lambda", name: "EnableReplication" }, &arn, &keys)
+        self.0.authorize_with(Action { service: "lambda", name: "EnableReplication" }, &arn, &keys)?;
+        self.0.check_not_denied(Action { service: "lambda", name: "InvokeFunction" }, &arn, &keys)
+    }
+
+    fn may_assume(&self, function_arn: &str, role_arn: &str) -> bool {
+        let gateway = self.0.gateway;
+        let role = ServiceRole { service: EDGE_SERVICE, source_arn: function_arn, role_arn };
+        !gateway.authenticator.is_enabled()
+            || role.check_trust(&gateway.tables.catalog(), gateway.environment.clock.wall_ms()).is_ok()
     }
 }
 

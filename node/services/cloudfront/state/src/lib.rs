@@ -15,6 +15,7 @@ use stator_catalog::{
     deleted_secrets::Secrets,
     section::{Section, Unused},
 };
+use stator_lambda_state::LambdaCatalog;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The quota for the encoded section, of which every node has a copy.
@@ -190,6 +191,17 @@ pub fn distribution_for_alias<'a>(catalog: &'a Catalog, host: &str) -> Option<&'
     section.with_alias(host).or_else(|| section.with_alias(&format!("*.{parent}")))
 }
 
+/// Returns whether a Lambda version was deleted after the request that associates it had found it.
+fn adds_deleted_version(write: &Write, catalog: &Catalog) -> bool {
+    let Write::PutDistribution(new) = write else { return false };
+    let old = catalog.section::<Distributions>().get(&new.id);
+    let mut added =
+        new.lambda_versions().filter(|one| old.is_none_or(|old| old.lambda_versions().all(|other| other != *one)));
+    added.any(|(name, number)| {
+        catalog.functions().get(name).is_none_or(|function| !function.versions.contains_key(&number))
+    })
+}
+
 impl Section for Distributions {
     const NUMBER: u8 = 143;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
@@ -202,6 +214,9 @@ impl Section for Distributions {
 
     fn apply(change: DistributionChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         let has_aliases = matches!(&change.write, Write::PutDistribution(new) if !new.aliases.is_empty());
+        if change.expected_revision.is_some() && adds_deleted_version(&change.write, catalog) {
+            return Err(DistributionRefusal::StaleRevision.into());
+        }
         let next = catalog.section::<Distributions>().changed(change, catalog.section::<Apis>())?;
         *catalog.section_mut::<Distributions>() = next;
         // A concurrent creation of a custom domain has checked the previous aliases.
@@ -209,6 +224,11 @@ impl Section for Distributions {
             catalog.section_mut::<Apis>().invalidate_transactions(at.now_ms);
         }
         Ok(Outcome::Done)
+    }
+
+    fn user_of_function(&self, name: &str, version: Option<u64>) -> Option<String> {
+        let matches = |(other, number): (&str, u64)| other == name && version.is_none_or(|version| version == number);
+        self.iter().find(|one| one.lambda_versions().any(matches)).map(|one| format!("the distribution {}", one.id))
     }
 
     stator_catalog::section_vtable!();

@@ -192,6 +192,22 @@ impl Distribution {
         self.behaviors.iter().flat_map(|behavior| behavior.associations.values())
     }
 
+    /// Returns the ARNs of the associated Lambda versions, with repetitions.
+    pub fn lambda_arns(&self) -> impl Iterator<Item = &str> {
+        self.associations().filter_map(|association| match association {
+            Association::Lambda { arn, .. } => Some(arn.as_str()),
+            Association::Function { .. } => None,
+        })
+    }
+
+    /// Returns the function's name and the number of each associated Lambda version.
+    pub(crate) fn lambda_versions(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.lambda_arns().filter_map(|arn| {
+            let (function, version) = arn.rsplit_once(':')?;
+            Some((function.rsplit_once(':')?.1, version.parse().ok()?))
+        })
+    }
+
     /// Returns the names of the associated CloudFront functions, with repetitions.
     pub fn function_names(&self) -> impl Iterator<Item = &str> {
         self.associations().filter_map(|association| match association {

@@ -16,6 +16,7 @@ use stator_eventbridge_api::{
 use stator_eventbridge_delivery::{ErrorCode, Failure, SEND_TIMEOUT};
 use stator_eventbridge_state::{Buses, Target, TargetInput};
 use stator_format::{FormatError, decode};
+use stator_iam::ServiceRole;
 use stator_item::Uuid;
 use stator_messages::{Action, DueTime, EntityId, Settlement, Stored};
 use stator_messaging::{
@@ -251,7 +252,10 @@ impl Deliverer {
             Some(_) => (route.target.dead_letter_arn.as_ref().ok_or(SendError::NotFound)?, None),
         };
         let sender = match role {
-            Some(role) => Sender::role(&catalog, (PRINCIPAL, &route.rule_arn), role, &route.rule_name, now_ms),
+            Some(role_arn) => {
+                let role = ServiceRole { service: PRINCIPAL, source_arn: &route.rule_arn, role_arn };
+                Sender::role(&catalog, role, &route.rule_name, now_ms)
+            }
             None => Sender::service(&catalog, PRINCIPAL, &route.rule_arn),
         };
         match targets.send(arn, &sender, envelopes.clone(), by).await {

@@ -14,6 +14,7 @@ use stator_environment::BoxFuture;
 use stator_eventbridge_api::names::bus_arn;
 use stator_eventbridge_delivery::RetryPolicy;
 use stator_eventbridge_state::{BusChange, Buses, DEFAULT_BUS, RuleChange, RuleSettings, Tags, Target, TargetInput};
+use stator_iam::ServiceRole;
 use stator_iam::{Document, Entity, EntityKind, Iam, IamChange, Metadata, Policies, Role};
 use stator_messages::{EntityId, Mode};
 use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Settings, Target as _};
@@ -317,7 +318,8 @@ fn bus_denies_single_events_by_the_newest_policy_of_a_role_that_trusts_the_rule(
         let send = async |catalog: &Catalog, rule: &str, sources: [&str; 2]| {
             let (role, rule) =
                 (format!("arn:aws:iam::{ACCOUNT_ID}:role/sender"), format!("arn:aws:events:::rule/{rule}"));
-            let sender = Sender::role(catalog, ("events.amazonaws.com", &rule), &role, "session", 0);
+            let role = ServiceRole { service: "events.amazonaws.com", source_arn: &rule, role_arn: &role };
+            let sender = Sender::role(catalog, role, "session", 0);
             let body = |source| format!(r#"{{"source":"{source}","detail-type":"t","detail":{{}}}}"#).into();
             let all = sources.map(|source| Envelope { body: body(source), ..Envelope::default() }).into();
             let sent = fixture.router().send(&bus_arn(&owner(catalog), DEFAULT_BUS), &sender, all, fixture.by()).await;
@@ -401,7 +403,9 @@ fn send_to_a_bus_with_two_spellings_of_a_tag_is_not_allowed_by_that_tag() {
         let create = create_role_with_condition(r#"{"StringEquals": {"aws:ResourceTag/team": ["a", "b"]}}"#);
         tables.change(create.into(), fixture.by()).await.expect("a role");
         let (catalog, role) = (tables.catalog(), format!("arn:aws:iam::{ACCOUNT_ID}:role/sender"));
-        let sender = Sender::role(&catalog, ("events.amazonaws.com", "arn:aws:events:::rule/r"), &role, "session", 0);
+        let role =
+            ServiceRole { service: "events.amazonaws.com", source_arn: "arn:aws:events:::rule/r", role_arn: &role };
+        let sender = Sender::role(&catalog, role, "session", 0);
         for (key, value, is_allowed) in [("Team", "a", true), ("team", "b", false)] {
             let set = Tags::from([(key.to_owned(), value.to_owned())]);
             let tag = BusChange::Tag { bus: DEFAULT_BUS.to_owned(), rule: None, set, remove: Vec::new() };

@@ -10,10 +10,9 @@ use stator_catalog::Catalog;
 use stator_firehose_api::stream_arn;
 use stator_firehose_state::DeliveryStream;
 use stator_gateway::find_tag;
-use stator_iam::{Iam, Identity};
+use stator_iam::{Identity, ServiceRole};
 use stator_kinesis_state::Stream;
-use stator_messaging::Sender;
-use stator_policy::{Action, Context, Keys, Kind, Policy};
+use stator_policy::{Action, Context, Kind, Policy};
 use std::borrow::Cow;
 
 pub(crate) const PRINCIPAL: &str = "firehose.amazonaws.com";
@@ -54,17 +53,10 @@ impl Roles<'_> {
         self.assume(&self.stream.destination.role_arn)?.authorize(self.catalog, action, &arn, None, &(), self.now_ms)
     }
 
-    /// Unlike [`Sender::role`], this supplies `sts:ExternalId`, which the trust policies in AWS's guide require.
     fn assume(&self, role_arn: &str) -> Result<Identity, String> {
         let Roles { catalog, stream, now_ms } = *self;
-        let owner = owner(catalog);
-        let service = Sender::service(catalog, PRINCIPAL, &stream_arn(&owner, &stream.name));
-        let keys = Keys::default().with("sts:ExternalId", [owner.account_id.as_str()]);
-        let role = catalog.section::<Iam>().role_with_arn(role_arn).filter(|role| {
-            let resource = (role.meta.arn.as_str(), Some(role.trust_policy().as_ref()));
-            service.authorize(catalog, Action { service: "sts", name: "AssumeRole" }, resource, &keys, now_ms).is_ok()
-        });
-        role.and_then(|_| Identity::of_role(catalog, role_arn, &stream.name)).ok_or_else(|| {
+        let role = ServiceRole { service: PRINCIPAL, source_arn: &stream_arn(&owner(catalog), &stream.name), role_arn };
+        role.assume(catalog, &stream.name, now_ms).map_err(|_| {
             format!("Firehose is unable to assume role {role_arn}. Check that it exists and trusts {PRINCIPAL}.")
         })
     }

@@ -2,34 +2,12 @@
 
 use crate::request::Request;
 use serde_json::Value;
-use stator_iam::{Entity, EntityKind};
-use stator_lambda_state::LambdaCatalog;
+use stator_catalog::section;
 
 /// Describes a policy that has `arn` as a principal or as a condition's value, such as "the policy of the table a".
 pub(crate) fn policy_naming(request: &Request<'_>, arn: &str) -> Option<String> {
-    let (catalog, quoted) = (request.catalog, Value::from(arn).to_string());
-    let policies = catalog.resource_policies();
-    for table in catalog.tables() {
-        if policies.get(table.id, None).is_some_and(|policy| has_string(&policy.document, &quoted)) {
-            return Some(format!("the policy of the table {}", table.name));
-        }
-    }
-    for (table, stream) in catalog.streams(request.now_ms) {
-        if policies.get(table.id, Some(stream.label)).is_some_and(|policy| has_string(&policy.document, &quoted)) {
-            return Some(format!("the policy of a stream of the table {}", table.name));
-        }
-    }
-    for function in catalog.functions().iter() {
-        for (qualifier, policy) in &function.policies {
-            if policy.statements.values().any(|statement| has_string(statement, &quoted)) {
-                let separator = if qualifier.is_empty() { "" } else { ":" };
-                return Some(format!("the policy of the function {}{separator}{qualifier}", function.name));
-            }
-        }
-    }
-    let mut roles = request.iam.list(EntityKind::Role).filter_map(Entity::as_role);
-    let role = roles.find(|role| has_string(role.trust.text(), &quoted))?;
-    Some(format!("the trust policy of the role {}", role.meta.name))
+    let (mut policies, quoted) = (section::policies(request.catalog, request.now_ms), Value::from(arn).to_string());
+    policies.find(|policy| has_string(&policy.document, &quoted)).map(|policy| policy.description)
 }
 
 /// Returns whether a JSON document has the string `quoted`, even if the document escapes it differently.

@@ -8,7 +8,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
-    section::{Event, Section, Unused},
+    section::{Event, ListedPolicy, Section, Unused},
 };
 use stator_item::TableId;
 use std::sync::Arc;
@@ -230,6 +230,13 @@ impl Section for Streams {
         }
         streams.insert(Arc::new(new));
         Ok(Outcome::Done)
+    }
+
+    fn policies(&self) -> Vec<ListedPolicy> {
+        let streams = self.iter().map(|stream| ("Kinesis stream", &stream.name, &stream.policy));
+        let consumers = self.iter().flat_map(|stream| &stream.consumers).map(|one| ("consumer", &one.arn, &one.policy));
+        let all = streams.chain(consumers);
+        all.filter_map(|(kind, name, policy)| Some(ListedPolicy::of(kind, name, policy.clone()?.document))).collect()
     }
 
     stator_catalog::section_vtable!();

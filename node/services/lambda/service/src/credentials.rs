@@ -7,7 +7,7 @@ use stator_cluster::Tables;
 use stator_environment::{BoxFuture, Environment};
 use stator_functions::{CredentialIssuer, CredentialsError, Deployment, SessionCredentials};
 use stator_gateway::Session;
-use stator_iam::{ADOPTED_TAG, Iam, session::with_session_keys};
+use stator_iam::{ADOPTED_TAG, Iam};
 use stator_lambda_api::SessionKey;
 use stator_lambda_state::{FunctionId, LambdaCatalog};
 use std::sync::Arc;
@@ -71,8 +71,7 @@ pub(crate) fn function_session(catalog: &Catalog, access_key: &str, token: &str,
     if issued_ms < earliest_issue_ms(catalog, role) {
         return None;
     }
-    let mut identity = function_identity(catalog, &function.name, role, now_ms);
-    identity.caller = with_session_keys(identity.caller, issued_ms)?;
+    let identity = function_identity(catalog, &function.name, role, issued_ms, now_ms);
     let credential =
         Credential { secret: session.secret.into(), session_token: Some(session.token.into()), disabled: false };
     Some(Session { credential, identity, expires_ms: session.expires_ms })

@@ -329,7 +329,7 @@ impl Destinations<'_> {
         deadline: Deadline,
     ) -> Result<DeliveryResult, LambdaError> {
         let (catalog, now_ms) = (self.functions.tables.catalog(), self.functions.environment.clock.wall_ms());
-        let sender = Sender::identity(function_identity(&catalog, &message.function, &delivery.role, now_ms));
+        let sender = Sender::identity(function_identity(&catalog, &message.function, &delivery.role, now_ms, now_ms));
         let mut envelope = Envelope { origin: origin.cloned(), ..messages::envelope(message, delivery) };
         let mut sent = self.targets.send(&delivery.arn, &sender, vec![envelope.clone()], deadline).await;
         // An event near the receiver's size limit may fit without its attributes. Its rejection left no marker.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_functions::{Outcome, ResponseSender};
 use stator_gateway::{Keys, PublicCaller};
+use stator_iam::ServiceRole;
 use stator_lambda_api::{
     FunctionReference, LambdaError, function_arn, lineage,
     operation::{EVENT_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX},
@@ -26,6 +27,8 @@ use std::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+/// The service principal of Lambda@Edge.
+pub const EDGE_SERVICE: &str = "edgelambda.amazonaws.com";
 /// The cache of targets is cleared when its estimated size would exceed this.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// Estimated size of a target without a policy and tags.
@@ -188,13 +191,28 @@ impl Functions {
         }
         let (catalog, now_ms) = (self.tables.catalog(), self.environment.clock.wall_ms());
         let sender = match role {
-            Some((arn, session_name)) => Sender::role(&catalog, (service, source_arn), arn, session_name, now_ms),
+            Some((role_arn, name)) => {
+                Sender::role(&catalog, ServiceRole { service, source_arn, role_arn }, name, now_ms)
+            }
             None => Sender::service(&catalog, service, source_arn),
         };
         let Protected { arn, policy, keys } = &target.resource;
         sender
             .authorize(&catalog, lambda_action("InvokeFunction"), (arn.as_str(), policy.as_ref()), keys, now_ms)
             .map_err(|error| error.to_string())
+    }
+
+    /// Checks that the role of the target, which is a numbered version, trusts Lambda@Edge. The error is the message of
+    /// the denial.
+    pub fn authorize_edge(&self, target: &HttpTarget) -> Result<(), String> {
+        if !self.settings.policies_are_enforced {
+            return Ok(());
+        }
+        let version = self.choose_version(&target.function, target.qualifier.as_deref());
+        let (catalog, (_, version)) = (self.tables.catalog(), version.map_err(|error| error.to_string())?);
+        let source_arn = &function_arn(&owner_of(&catalog), &target.function.name, None);
+        let role = ServiceRole { service: EDGE_SERVICE, source_arn, role_arn: &version.configuration.role };
+        role.check_trust(&catalog, self.environment.clock.wall_ms()).map(drop)
     }
 
     /// Invokes the target at most once, without authorization, and returns its response. Waits up to 30 seconds for an

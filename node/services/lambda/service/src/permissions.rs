@@ -9,6 +9,6 @@ mod role;
 
 pub use output::FunctionOutput;
 pub(crate) use protected::Protected;
-pub(crate) use resources::{FunctionResource, KinesisResource, MappingResource, QueueResource, version_arn};
+pub(crate) use resources::{FunctionResource, MappingResource, SourceResource, version_arn};
 pub use role::may_assume;
 pub(crate) use role::{RoleSession, function_identity, owner_of, roles_of, versions_of};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{Event, Section, Unused},
+    section::{self, Event, ListedPolicy, Section, Unused},
 };
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
@@ -58,6 +58,15 @@ impl Section for Functions {
         };
         layers.map_or(Ok(()), |layers| resolve_layers(layers, catalog))?;
         let before = catalog.functions().get(&change.function).cloned();
+        if let (FunctionChangeKind::Delete { version }, Some(Function { name, .. })) = (&change.kind, before.as_deref())
+            && let Some(user) = section::user_of_function(catalog, name, *version)
+        {
+            // Terraform looks for AWS's words "replicated function".
+            return Err(FunctionRefusal::Invalid(format!(
+                "Lambda was unable to delete {name} because it is a replicated function. Remove it from {user} first."
+            ))
+            .into());
+        }
         let has_new_description = before.as_ref().is_some_and(|function| {
             let published =
                 catalog.section::<LatestDescriptions>().0.get(&function.id).or(last_version_description(function));
@@ -91,6 +100,17 @@ impl Section for Functions {
             _ => drop(descriptions.remove(&before.id)),
         }
         Ok(outcome)
+    }
+
+    fn policies(&self) -> Vec<ListedPolicy> {
+        let mut listed = Vec::new();
+        for function in self.iter() {
+            for (qualifier, policy) in &function.policies {
+                let name = format!("{}{}{qualifier}", function.name, if qualifier.is_empty() { "" } else { ":" });
+                listed.extend(policy.statements.values().map(|text| ListedPolicy::of("function", &name, &**text)));
+            }
+        }
+        listed
     }
 
     stator_catalog::section_vtable!();

@@ -10,6 +10,7 @@ use crate::{
 use stator_aws::arn::hashed_uuid;
 use stator_eventbridge_delivery::{ErrorCode, Failure, SEND_TIMEOUT};
 use stator_format::decode;
+use stator_iam::ServiceRole;
 use stator_item::Uuid;
 use stator_messages::{Action, Settlement, Stored};
 use stator_messaging::{Attribute, Batch, Envelope, SendError, SendResults, Sender, Targets};
@@ -86,8 +87,8 @@ impl Schedules {
     ) -> Result<SendResults, SendError> {
         let (tables, by) = (&self.messages.tables, self.messages.deadline(SEND_TIMEOUT));
         let (session, now_ms) = (format!("{:032x}", run.execution_id), self.messages.environment.clock.wall_ms());
-        let sender =
-            Sender::role(&tables.catalog(), (PRINCIPAL, &run.group_arn), &run.target.role_arn, &session, now_ms);
+        let role = ServiceRole { service: PRINCIPAL, source_arn: &run.group_arn, role_arn: &run.target.role_arn };
+        let sender = Sender::role(&tables.catalog(), role, &session, now_ms);
         match targets.send(arn, &sender, vec![envelope.clone()], by).await {
             Err(SendError::Denied(reason)) => {
                 let fresh = tables.fresh(by).await.ok_or(SendError::Unavailable(reason))?;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
     deleted_secrets::Secrets,
-    section::{Event, Section, Unused},
+    section::{Event, ListedPolicy, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -125,6 +125,11 @@ impl Section for Topics {
         }
         catalog.section_mut::<Topics>().insert(Arc::new(new));
         Ok(Outcome::Done)
+    }
+
+    fn policies(&self) -> Vec<ListedPolicy> {
+        let listed = |topic: &Arc<Topic>| Some(ListedPolicy::of("topic", &topic.name, topic.policy.clone()?.document));
+        self.iter().filter_map(listed).collect()
     }
 
     stator_catalog::section_vtable!();

@@ -5,6 +5,8 @@ mod queues;
 mod redrive;
 mod request;
 
+pub(crate) use request::action;
+
 use crate::metrics::RequestMetrics;
 use http::{HeaderName, HeaderValue, Method, Response, request::Parts};
 use prometheus_client::registry::Registry;

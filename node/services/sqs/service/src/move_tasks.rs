@@ -4,19 +4,25 @@
 //! the task receives messages and redirects them to their destination, so the [forwarder](crate::forwarder) moves them.
 //! If its node dies in between, the messages reappear and a later tick takes them. Only the count can be too low.
 
+use crate::{
+    handler::action,
+    target::{TagKeys, parse_policy},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
+use stator_iam::StoredCaller;
 use stator_item::Token;
 use stator_messages::{
     Action, BATCH_MAX, Commit, DueTime, EntityId, Mode, NewDelivery, NewMessage, Refusal, Settings, Settlement, Stored,
 };
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, ReceiveOptions, Targets};
-use stator_sqs_api::message::Content;
+use stator_sqs_api::{Operation, message::Content, queue_arn};
 use stator_sqs_state::{QUEUE_KIND, Queue, Queues, Route};
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 const TASKS_KIND: u8 = 4;
 const STATE_NAME: Bytes = Bytes::from_static(b"tasks");
@@ -24,6 +30,9 @@ const SETTINGS: Settings =
     Settings { version: 1, retention_ms: 0, bytes_max: 4 << 20, delay_max_ms: PAUSE_MAX_MS, dead_letter: None };
 /// The number of tasks that a queue remembers.
 pub(crate) const TASKS_MAX: usize = 10;
+/// The operations that a task performs on its source.
+pub(crate) const SOURCE_OPERATIONS: [Operation; 3] =
+    [Operation::ReceiveMessage, Operation::DeleteMessage, Operation::GetQueueAttributes];
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which a tick hides the messages that it is about to redirect.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,7 +50,10 @@ pub(crate) struct MoveTask {
     pub status: Status,
     /// The name of the destination, or `None` if each message returns to its source.
     pub destination: Option<String>,
-    /// The entities of the queues to which the task's creator may send messages.
+    /// The task's creator, whose current permissions each tick needs. `None` if authentication was disabled, or the
+    /// task has ended.
+    pub caller: Option<StoredCaller>,
+    /// The entities of the queues to which the creator was allowed to send messages at the start.
     pub allowed: Vec<EntityId>,
     /// `MaxNumberOfMessagesPerSecond`.
     pub rate: Option<u64>,
@@ -178,11 +190,10 @@ impl EntityHandler for MoveTaskRunner {
         Box::pin(async move {
             // Use the leader's catalog, because a queue that is missing from it ends the task.
             let Some(catalog) = self.0.tables.fresh(self.deadline()).await else { return batch.retry_all() };
-            let queues = catalog.section::<Queues>();
-            let Some(source) = queues.with_entity(queue_entity(batch.entity)) else {
+            let Some(source) = catalog.section::<Queues>().with_entity(queue_entity(batch.entity)) else {
                 return batch.settle_all(&Action::Delete);
             };
-            self.tick(batch, queues, source).await.unwrap_or_else(|error| {
+            self.tick(batch, &catalog, source).await.unwrap_or_else(|error| {
                 tracing::warn!(queue = source.name, %error, "a redrive is interrupted; will retry");
                 batch.retry_all()
             })
@@ -195,12 +206,12 @@ impl MoveTaskRunner {
         self.0.deadline(REQUEST_TIMEOUT)
     }
 
-    async fn tick(&self, timer: &Batch, queues: &Queues, source: &Queue) -> Result<Vec<Settlement>, MessagesError> {
+    async fn tick(&self, timer: &Batch, catalog: &Catalog, source: &Queue) -> Result<Vec<Settlement>, MessagesError> {
         let mut tasks = MoveTasks::read(&self.0, source, self.deadline()).await?;
         let Some(task) = tasks.all.first().filter(|task| task.status.is_active()) else {
             return Ok(timer.settle_all(&Action::Delete));
         };
-        let step = self.step(queues, source, task).await?;
+        let step = self.step(catalog, source, task).await?;
         for _ in 0..COMMIT_ATTEMPTS_MAX {
             let Some(task) = tasks.all.first_mut() else { break };
             let next_ms = task.advance(&step, self.0.environment.clock.wall_ms());
@@ -216,9 +227,13 @@ impl MoveTaskRunner {
         Ok(timer.retry_all())
     }
 
-    async fn step(&self, queues: &Queues, source: &Queue, task: &MoveTask) -> Result<Step, MessagesError> {
+    async fn step(&self, catalog: &Catalog, source: &Queue, task: &MoveTask) -> Result<Step, MessagesError> {
         if task.status == Status::Cancelling {
             return Ok(Step::End(0, Status::Cancelled));
+        }
+        let now_ms = self.0.environment.clock.wall_ms();
+        if let Err(denial) = task.authorize(catalog, &SOURCE_OPERATIONS, source, now_ms) {
+            return Ok(Step::End(0, Status::Failed(denial)));
         }
         // Wait until the earlier messages have arrived, so that a full destination leaves the others in the source.
         let state = self.0.read(source.entity, Vec::new(), self.deadline()).await?;
@@ -240,8 +255,14 @@ impl MoveTaskRunner {
         }
         // Release all messages from the first failure on, so that a FIFO queue keeps its order.
         let (mut settlements, mut failure, mut redirected) = (Vec::new(), None, 0);
+        let mut routes = BTreeMap::new();
+        let mut route = |stored: &Stored| {
+            let source = || Some(Content::decode(&stored.message.body).ok()?.dead_letter?.source);
+            let destination = task.destination.clone().or_else(source).ok_or("CouldNotDetermineMessageSource")?;
+            routes.entry(destination).or_insert_with_key(|name| task.route(catalog, name, now_ms)).clone()
+        };
         for stored in &received {
-            let action = match failure.take().map_or_else(|| task.route(queues, stored), Err) {
+            let action = match failure.take().map_or_else(|| route(stored), Err) {
                 Ok(route) => {
                     redirected += 1;
                     Action::Redirect(route.encode().into())
@@ -260,13 +281,22 @@ impl MoveTaskRunner {
 }
 
 impl MoveTask {
-    /// Returns the route of a message, or the task's `FailureReason`.
-    fn route(&self, queues: &Queues, stored: &Stored) -> Result<Route, String> {
-        let source = || Some(Content::decode(&stored.message.body).ok()?.dead_letter?.source);
-        let destination = self.destination.clone().or_else(source).ok_or("CouldNotDetermineMessageSource")?;
-        match queues.get(&destination) {
+    /// Decides operations on a queue for the task's creator. The error is the task's `FailureReason`.
+    fn authorize(&self, catalog: &Catalog, operations: &[Operation], queue: &Queue, now_ms: u64) -> Result<(), String> {
+        let (Some(caller), Some(cluster)) = (&self.caller, catalog.identity()) else { return Ok(()) };
+        let arn = queue_arn(&Owner::new(&cluster.region, &cluster.account_id), &queue.name);
+        let policy = queue.policy.as_ref().map(parse_policy);
+        let actions = Vec::from_iter(operations.iter().copied().map(action));
+        let decision = caller.authorize(catalog, &actions, (&arn, policy.as_ref()), &TagKeys(queue), now_ms);
+        decision.map_err(|denial| format!("AccessDenied: {denial}"))
+    }
+
+    /// Returns the route to a queue, or the task's `FailureReason`.
+    fn route(&self, catalog: &Catalog, destination: &str, now_ms: u64) -> Result<Route, String> {
+        match catalog.section::<Queues>().get(destination) {
             Some(queue) if self.allowed.contains(&queue.entity) => {
-                Ok(Route { destination, dead_letter: None, entity: Some(queue.entity) })
+                self.authorize(catalog, &[Operation::SendMessage], queue, now_ms)?;
+                Ok(Route { destination: destination.to_owned(), dead_letter: None, entity: Some(queue.entity) })
             }
             Some(_) => Err(format!(
                 "The task may not send to {destination}. Start a new one with that queue as its DestinationArn."
@@ -284,7 +314,8 @@ impl MoveTask {
             }
             Step::Wait => Some((now_ms.saturating_sub(self.progress_ms) / 4).clamp(PAUSE_MIN_MS, PAUSE_MAX_MS)),
             Step::End(count, status) => {
-                (self.moved, self.status, self.allowed) = (self.moved + count, status.clone(), Vec::new());
+                (self.moved, self.status) = (self.moved + count, status.clone());
+                (self.caller, self.allowed) = (None, Vec::new());
                 None
             }
         }

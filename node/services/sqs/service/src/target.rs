@@ -31,13 +31,18 @@ pub(crate) struct QueueTarget {
 }
 
 /// Supplies the condition keys `aws:ResourceTag/<key>`.
-struct TagKeys<'a>(&'a Queue);
+pub(crate) struct TagKeys<'a>(pub &'a Queue);
 
 impl Context for TagKeys<'_> {
     fn values(&self, key: &str) -> Vec<Cow<'_, str>> {
         let value = key.strip_prefix("aws:resourcetag/").and_then(|key| find_tag(&self.0.tags, key));
         value.into_iter().map(Cow::Borrowed).collect()
     }
+}
+
+/// A stored policy that cannot be parsed was written by a newer release, and denies everything.
+pub(crate) fn parse_policy(stored: &ResourcePolicy) -> Policy {
+    Policy::parse(&stored.document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all())
 }
 
 /// A queue, and for each of the first envelopes its message or the reason why the queue does not accept it.
@@ -81,8 +86,7 @@ impl QueueTarget {
         if policies.len() >= POLICIES_MAX {
             policies.clear();
         }
-        let parse = || Policy::parse(&stored.document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all());
-        policies.entry(stored.revision).or_insert_with(|| Arc::new(parse())).clone()
+        policies.entry(stored.revision).or_insert_with(|| Arc::new(parse_policy(stored))).clone()
     }
 
     fn prepare(&self, catalog: &Catalog, arn: &str, sender: &Sender, all: &[Envelope]) -> Result<Prepared, SendError> {

@@ -11,7 +11,7 @@ pub use queue::*;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
-    section::{self, Section, Unused},
+    section::{self, ListedPolicy, Section, Unused},
 };
 use stator_messages::{DeadLetter, EntityId, Settings};
 use std::{collections::BTreeMap, sync::Arc};
@@ -161,6 +161,11 @@ impl Section for Queues {
             QueueChange::Update(queue) => update(*queue, catalog, at)?,
             QueueChange::Delete(entity) => delete(entity, catalog)?,
         })
+    }
+
+    fn policies(&self) -> Vec<ListedPolicy> {
+        let listed = |queue: &Arc<Queue>| Some(ListedPolicy::of("queue", &queue.name, queue.policy.clone()?.document));
+        self.iter().filter_map(listed).collect()
     }
 
     stator_catalog::section_vtable!();

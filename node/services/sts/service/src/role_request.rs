@@ -28,13 +28,20 @@ pub struct RoleRequest {
     pub external_id: Option<String>,
     /// Whether the caller is itself a role session.
     pub is_chained: bool,
+    policy_arns: Vec<String>,
     seconds: u64,
 }
 
 impl RoleRequest {
     pub fn new(role_arn: String, name: String, seconds: Option<u64>) -> RoleRequest {
         let session = RoleSession { role_arn, name, ..RoleSession::default() };
-        RoleRequest { session, external_id: None, is_chained: false, seconds: seconds.unwrap_or(HOUR_SECONDS) }
+        RoleRequest {
+            session,
+            external_id: None,
+            is_chained: false,
+            policy_arns: Vec::new(),
+            seconds: seconds.unwrap_or(HOUR_SECONDS),
+        }
     }
 
     pub fn set_policies(&mut self, inline: Option<String>, arns: Vec<PolicyDescriptorType>) -> Result<(), QueryError> {
@@ -43,7 +50,7 @@ impl RoleRequest {
         }
         // Skipping an element without an ARN could leave the session unrestricted.
         let arns: Option<Vec<String>> = arns.into_iter().map(|policy| policy.arn).collect();
-        self.session.policy_arns = arns.filter(|arns| arns.len() <= POLICY_ARNS_MAX).ok_or_else(|| {
+        self.policy_arns = arns.filter(|arns| arns.len() <= POLICY_ARNS_MAX).ok_or_else(|| {
             Error::validation(format!("PolicyArns must have at most {POLICY_ARNS_MAX} elements, each with an arn."))
         })?;
         self.session.policy = inline;
@@ -108,8 +115,11 @@ impl RoleRequest {
         // These checks come after the decision, because their errors reveal the role's settings and which policies
         // exist.
         self.check_duration(role.ok_or_else(Error::internal)?.session_seconds_max)?;
-        if let Some(arn) = self.session.policy_arns.iter().find(|arn| iam.policy(arn).is_none()) {
-            return Err(QueryError(MALFORMED_POLICY_DOCUMENT.response(format!("The policy {arn} does not exist."))));
+        for arn in self.policy_arns {
+            let missing =
+                || QueryError(MALFORMED_POLICY_DOCUMENT.response(format!("The policy {arn} does not exist.")));
+            let id = iam.policy(&arn).ok_or_else(missing)?.meta.id.clone();
+            self.session.policy_ids.insert(arn, id);
         }
         Ok((user, issue(call, Principal::Role(Box::new(self.session)), parent_key, self.seconds)?))
     }

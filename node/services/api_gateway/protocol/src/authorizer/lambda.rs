@@ -11,6 +11,7 @@ use crate::{
 use regex_lite::{Regex, RegexBuilder};
 use serde_json::{Map, Value};
 use stator_api_gateway_state::{Authorizer, AuthorizerType, ControlError, PayloadFormat};
+use stator_aws::raw_json::quote_large_integers;
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 /// The maximum size of a function's response. It bounds an entry of the authorizer cache.
@@ -109,7 +110,7 @@ impl LambdaAuthorizer {
         if payload.len() > RESPONSE_BYTES_MAX {
             return Err(malformed(format!("it exceeds {RESPONSE_BYTES_MAX} bytes")));
         }
-        let response: Value = serde_json::from_slice(payload).map_err(malformed)?;
+        let response: Value = serde_json::from_slice(&quote_large_integers(payload)).map_err(malformed)?;
         if response["errorMessage"] == "Unauthorized" {
             return Err(GatewayError::Unauthorized);
         }

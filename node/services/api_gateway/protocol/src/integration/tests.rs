@@ -215,6 +215,7 @@ fn cache_key_depends_on_the_path_and_the_declared_parameters_only() {
         fixture.integration.cache_key(&fixture.context(), 0).unwrap()
     };
     assert_eq!(key("/a/b?q=1"), key("/a/b?q=1&r=2"));
+    assert!(key("/a/b?q=%FC").is_none() && key("/a/b?r=%FC").is_some());
     for other in ["/a/c?q=1", "/a/b?q=2&q=1", "/a/b"] {
         assert_ne!(key("/a/b?q=1"), key(other));
     }

@@ -5,8 +5,10 @@
 use super::{CallError, ConnectionId, Connections, Operation};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
+use stator_api_gateway_state::Apis;
 use stator_aws::{Error, ErrorResponse, arn::Owner};
-use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, Service, signed_service};
+use stator_catalog::Catalog;
+use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, Keys, ReplyBody, Service, signed_service};
 use stator_policy::Action;
 use std::borrow::Cow;
 
@@ -45,6 +47,15 @@ impl ManagementRequest {
         };
         let resource = format!("{api_id}/{stage}/{method}/@connections/{{connectionId}}");
         Some(owner.arn(MANAGE_CONNECTIONS.service, resource))
+    }
+
+    /// Returns the `aws:ResourceTag` keys of the connection's API and stage.
+    pub(crate) fn tag_keys(&self, catalog: &Catalog) -> Result<Keys, Error> {
+        let Some(ConnectionId { api_id, stage, .. }) = ConnectionId::parse(&self.id) else {
+            return Ok(Keys::default());
+        };
+        let tags = catalog.section::<Apis>().api(api_id).map(|api| api.tags(Some(stage))).transpose();
+        Ok(Keys::default().with_resource_tags(&tags.map_err(|_| Error::internal())?.unwrap_or_default()))
     }
 
     /// Runs the operation, without authorization.
@@ -102,7 +113,9 @@ impl Handler for Connections {
     }
 
     fn authorize(&self, request: &ManagementRequest, call: &Call<'_>) -> Result<(), Error> {
-        request.arn(&call.gateway.owner()?).map_or(Ok(()), |arn| call.authorize(MANAGE_CONNECTIONS, &arn))
+        let Some(arn) = request.arn(&call.gateway.owner()?) else { return Ok(()) };
+        call.authorize(MANAGE_CONNECTIONS, &arn)?;
+        call.check_not_denied(MANAGE_CONNECTIONS, &arn, &request.tag_keys(&call.gateway.tables.catalog())?)
     }
 
     async fn answer(&self, request: &mut ManagementRequest, call: &Call<'_>) -> Result<Self::Reply, ErrorResponse> {

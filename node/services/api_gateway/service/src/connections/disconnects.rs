@@ -2,6 +2,7 @@
 //! if the node cannot do so when the connection ends.
 
 use super::{ConnectionId, Connections, Registration};
+use crate::serve::authorized_target;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use stator_catalog::SystemTable;
@@ -45,10 +46,14 @@ impl Backlog {
     }
 }
 
-/// An authorized invocation of the function of `$disconnect`.
+/// An invocation of the function of `$disconnect`. It is authorized again when it is queued, because the function or
+/// its policy may have been replaced.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Disconnect {
     pub function_arn: String,
+    pub source_arn: String,
+    /// The integration's role, if it has one.
+    pub role_arn: Option<String>,
     pub request_id: String,
     pub trace_id: String,
     pub event: String,
@@ -92,11 +97,14 @@ impl Connections {
 
     async fn deliver(&self, disconnect: Option<Disconnect>, row: Option<(NodeId, &str)>) -> Result<(), String> {
         let (_permit, deadline) = self.database_permit().await?;
-        if let Some(Disconnect { function_arn, request_id, trace_id, event }) = disconnect
-            && let Some(target) = self.functions.http_target(&function_arn)
-        {
-            let event = HttpEvent { request_id, trace_id, payload: event.into() };
-            self.functions.enqueue_http(&target, event).await.map_err(reason)?;
+        if let Some(Disconnect { function_arn, source_arn, role_arn, request_id, trace_id, event }) = disconnect {
+            match authorized_target(&self.functions, &function_arn, &source_arn, role_arn.as_deref()) {
+                Ok(target) => {
+                    let event = HttpEvent { request_id, trace_id, payload: event.into() };
+                    self.functions.enqueue_http(&target, event).await.map_err(reason)?;
+                }
+                Err(error) => tracing::warn!(%error, "discarded the $disconnect event of a WebSocket connection"),
+            }
         }
         if let Some((node, id)) = row
             && let Some(table) = self.items.existing_table(TABLE)

@@ -198,6 +198,8 @@ async fn serve_client(connections: Arc<Connections>, history: Arc<History>, life
     let Some(mut registration) = connections.register(new_connection(&connections.node, id.clone())) else { return };
     let disconnect = Disconnect {
         function_arn: format!("arn:aws:lambda:{REGION}:{ACCOUNT_ID}:function:f"),
+        source_arn: String::new(),
+        role_arn: None,
         request_id: id.clone(),
         trace_id: String::new(),
         event: format!("\"{id}\""),

@@ -77,7 +77,7 @@ impl Authorization<'_> {
         // An operation may ignore the tags of its request, and an import may set others. Operations on tags keep the
         // requested ones, because repeating them has no effect.
         let mut tags = if self.path.is_tags { requested.clone() } else { TagChanges::new() };
-        tags.extend(effects.tags);
+        tags.extend(effects.tagged.iter().flat_map(|(.., changes)| changes.clone()));
         if tags != *requested {
             self.check_request(&tags)?;
         }
@@ -86,6 +86,10 @@ impl Authorization<'_> {
         for (name, path, resource_tags) in effects.references {
             let other = Authorization { call: self.call, path: &path, resource_tags };
             other.check_action(Action { service: SIGNING_NAME, name }, &TagChanges::new())?;
+        }
+        // An operation on tags has had its decision.
+        for (path, resource_tags, changes) in effects.tagged.into_iter().filter(|_| !self.path.is_tags) {
+            Authorization { call: self.call, path: &path, resource_tags }.check_tagging_not_denied(&changes)?;
         }
         for (group, stream) in &effects.logs {
             authorize_delivery(self.call, group, stream)?;
@@ -99,6 +103,17 @@ impl Authorization<'_> {
             .try_for_each(|(role, path)| self.call.authorize_pass_role(role, SERVICE_PRINCIPAL, &arn(path)))
     }
 
+    /// Fails if a `Deny` applies to the requests on `/tags/ARN` that would make these changes.
+    fn check_tagging_not_denied(&self, changes: &TagChanges) -> Result<(), Error> {
+        let arn = self.path.tags_arn(&self.call.gateway.owner()?.region);
+        let setting = if self.call.head.uri.path().starts_with("/v2/") { "POST" } else { "PUT" };
+        let (set, removed): (TagChanges, TagChanges) = changes.clone().into_iter().partition(|(_, new)| new.is_some());
+        for (name, tags) in [(setting, set), ("DELETE", removed)].into_iter().filter(|(_, tags)| !tags.is_empty()) {
+            self.call.check_not_denied(Action { service: SIGNING_NAME, name }, &arn, &self.context(&tags))?;
+        }
+        Ok(())
+    }
+
     fn context(&self, tags: &TagChanges) -> (Keys, UncomputedKeys) {
         let set = tags.iter().filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)));
         let removed = tags.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.as_str());
@@ -110,7 +125,8 @@ impl Authorization<'_> {
 /// The parts of a change that need further permissions.
 #[derive(Default)]
 pub(super) struct Effects {
-    tags: TagChanges,
+    /// The path, the current tags and the changes of each resource whose tags change.
+    tagged: Vec<(ResourcePath, StringMap, TagChanges)>,
     /// The paths of the APIs whose resource policy changes.
     policies: Vec<String>,
     /// The ARN of each role that is set or used differently, with the path of its resource.
@@ -132,14 +148,18 @@ impl Effects {
         for write in writes {
             match write {
                 Write::Key { id, value: Some(key) } => {
-                    effects.add_tags(snapshot.key(id).map(|old| &old.tags), &key.tags);
+                    effects.add_tags(&format!("/apikeys/{id}"), snapshot.key(id).map(|old| &old.tags), &key.tags);
                     // The operations on a plan's keys return their values.
                     if snapshot.key(id).is_some_and(|old| !key.plans.is_subset(&old.plans)) {
                         effects.add_reference("GET", &format!("/apikeys/{id}"), snapshot)?;
                     }
                 }
                 Write::Plan { id, value: Some(plan) } => {
-                    effects.add_tags(snapshot.plan(id).map(|old| &old.plan.tags), &plan.tags);
+                    effects.add_tags(
+                        &format!("/usageplans/{id}"),
+                        snapshot.plan(id).map(|old| &old.plan.tags),
+                        &plan.tags,
+                    );
                     // A plan admits its keys to its stages.
                     for PlanStage { api_id, stage, .. } in &plan.stages {
                         let mut known = snapshot.plan(id).into_iter().flat_map(|old| &old.plan.stages);
@@ -149,7 +169,11 @@ impl Effects {
                     }
                 }
                 Write::Domain { name, value: Some(domain) } => {
-                    effects.add_tags(snapshot.domain(name).map(|old| &old.tags), &domain.tags);
+                    effects.add_tags(
+                        &format!("/domainnames/{name}"),
+                        snapshot.domain(name).map(|old| &old.tags),
+                        &domain.tags,
+                    );
                 }
                 Write::Account(account) => {
                     let role = account.get(ACCOUNT_ROLE).filter(|role| !role.is_empty());
@@ -157,6 +181,9 @@ impl Effects {
                 }
                 _ => {}
             }
+        }
+        for (path, tags, _) in &mut effects.tagged {
+            *tags = path.tags(snapshot)?;
         }
         // `iam:PassRole` would be decided on the template instead of the role.
         if effects.roles.iter().any(|(role, _)| role.contains('$')) {
@@ -175,10 +202,10 @@ impl Effects {
     fn add_api(&mut self, old: &Api, api: &Api) -> Result<(), ControlError> {
         let path = format!("/{}/{}", if api.kind == ApiKind::Rest { "restapis" } else { "apis" }, api.id);
         let mut roles = changed_roles(&old.definition, &api.definition);
-        self.add_tags(Some(&old.settings.tags), &api.settings.tags);
+        self.add_tags(&path, Some(&old.settings.tags), &api.settings.tags);
         for (name, stage) in &api.stages {
             let old = old.stages.get(name);
-            self.add_tags(old.map(|old| &old.tags), &stage.tags);
+            self.add_tags(&format!("{path}/stages/{name}"), old.map(|old| &old.tags), &stage.tags);
             if let Some(log) = &stage.access_log
                 && old.is_none_or(|old| old.access_log != stage.access_log)
             {
@@ -191,13 +218,15 @@ impl Effects {
                 _ => !stage.variables.is_empty(),
             };
             let deployment = stage.deployment_id.as_ref().and_then(|id| api.deployments.get(id));
-            // An earlier deployment brings back its resource policy.
-            if api.kind == ApiKind::Rest
-                && old.is_none_or(|old| old.deployment_id != stage.deployment_id)
-                && let Some(deployment) = deployment
-                && deployment.definition.decode()?.policy != api.definition.policy
+            // An earlier deployment brings back its resource policy and its roles.
+            if let Some(deployment) =
+                deployment.filter(|_| old.is_none_or(|old| old.deployment_id != stage.deployment_id))
             {
-                self.policies.push(path.clone());
+                let deployed = deployment.definition.decode()?;
+                if deployed.policy != api.definition.policy {
+                    self.policies.push(path.clone());
+                }
+                roles.extend(changed_roles(&api.definition, &deployed));
             }
             if let Some(deployment) = deployment.filter(|_| has_new_variables) {
                 roles.extend(roles_with_stage_variables(&deployment.definition.decode()?));
@@ -210,11 +239,12 @@ impl Effects {
         Ok(())
     }
 
-    fn add_tags(&mut self, old: Option<&StringMap>, new: &StringMap) {
-        for key in old.into_iter().flat_map(|old| old.keys()).chain(new.keys()) {
-            if old.and_then(|old| old.get(key)) != new.get(key) {
-                self.tags.insert(key.clone(), new.get(key).cloned());
-            }
+    fn add_tags(&mut self, path: &str, old: Option<&StringMap>, new: &StringMap) {
+        let keys = old.into_iter().flat_map(|old| old.keys()).chain(new.keys());
+        let changed = keys.filter(|key| old.and_then(|old| old.get(*key)) != new.get(*key));
+        let changes = TagChanges::from_iter(changed.map(|key| (key.clone(), new.get(key).cloned())));
+        if !changes.is_empty() {
+            self.tagged.push((ResourcePath::parse(path), StringMap::new(), changes));
         }
     }
 }
@@ -269,12 +299,17 @@ mod tests {
         let by_variable =
             roles(|api| api.stages.get_mut("s").unwrap().variables = [("queue".into(), "q".into())].into());
         assert_eq!(by_variable, ["variable"]);
+        let by_old_deployment = roles(|api| {
+            api.definition.integrations.remove("fixed");
+            api.stages.insert("old".into(), api.stages["s"].clone());
+        });
+        assert_eq!(by_old_deployment, ["fixed"]);
     }
 
     #[test]
     fn change_of_the_policy_or_tags_is_an_effect() {
         assert_eq!(effects(|api| api.definition.policy = Some("{}".into())).policies, ["/restapis/a"]);
-        let tags = effects(|api| api.settings.tags = [("new".into(), "2".into())].into()).tags;
+        let tags = effects(|api| api.settings.tags = [("new".into(), "2".into())].into()).tagged.remove(0).2;
         assert_eq!(Ok(tags), requested_tags(&[("tagKeys".into(), "old".into())], br#"{"tags":{"new":"2"}}"#));
     }
 }

@@ -36,13 +36,15 @@ impl ResourcePath {
         format!("arn:aws:apigateway:{region}::/{}", self.segments.join("/"))
     }
 
-    /// Returns the ARN that a policy must allow. As at AWS, that of tags contains the percent-encoded target.
+    /// Returns the ARN of the target's tags. As at AWS, it contains the percent-encoded target.
+    pub fn tags_arn(&self, region: &str) -> String {
+        let target = self.target_arn(region).replace(':', "%3A").replace('/', "%2F");
+        format!("arn:aws:apigateway:{region}::/tags/{target}")
+    }
+
+    /// Returns the ARN that a policy must allow.
     pub fn arn(&self, region: &str) -> String {
-        let target = self.target_arn(region);
-        if !self.is_tags {
-            return target;
-        }
-        format!("arn:aws:apigateway:{region}::/tags/{}", target.replace(':', "%3A").replace('/', "%2F"))
+        if self.is_tags { self.tags_arn(region) } else { self.target_arn(region) }
     }
 
     /// Returns the target's tags. The parts of a resource inherit its tags, and a stage can override them.
@@ -51,13 +53,7 @@ impl ResourcePath {
         Ok(match &segments[..] {
             ["restapis" | "apis", id, rest @ ..] => {
                 let Some(api) = apis.api(id) else { return Ok(StringMap::new()) };
-                let mut tags = api.settings.decode()?.tags;
-                if let ["stages", name, ..] = rest
-                    && let Some(stage) = api.stages.get(*name)
-                {
-                    tags.extend(stage.decode()?.tags);
-                }
-                tags
+                api.tags(if let ["stages", name, ..] = rest { Some(name) } else { None })?
             }
             ["domainnames", name, ..] => apis.domain(name).map(|domain| domain.tags.clone()).unwrap_or_default(),
             ["apikeys", id, ..] => apis.key(id).map(|key| key.tags.clone()).unwrap_or_default(),

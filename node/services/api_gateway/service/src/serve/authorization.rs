@@ -3,7 +3,7 @@
 //! The caches hold policies and claims, not decisions, so every request is evaluated for its own route and time.
 
 use super::{
-    BODY_BYTES_MAX, Result,
+    BODY_BYTES_MAX, Result, authorized_target,
     cache::Cache,
     misconfigured,
     pipeline::{Call, RoutedCall},
@@ -133,7 +133,9 @@ impl Call<'_> {
     /// Decides an action on the request's path, with the caller's policies and the API's resource policy.
     pub fn authorize(&self, context: &Context<'_>, caller: &PublicCaller, action: Action<'_>) -> Result<()> {
         let policy = self.stage.definition.policy.as_ref().map(|policy| &policy.signed);
-        let denial_of = |arn: String| caller.authorize(action, (arn.as_str(), policy), context.request).err();
+        let denial_of = |arn: String| {
+            caller.authorize_tagged(action, (arn.as_str(), policy), context.request, &self.stage.tag_keys).err()
+        };
         // An `Allow` of `/a` need not cover `/a/`, but a `NotResource` must not exclude it. Only an exclusion refuses
         // the final slash and yet allows an impossible character in its place, because wildcards match both.
         let exclusion = context.trailing_slash_arns().find_map(|arn| {
@@ -213,7 +215,12 @@ impl RoutedCall<'_> {
         let (plane, StageContext { kind, region, account_id, api_id, .. }) = (self.call.plane, context.stage);
         let id = self.route.authorizer_id.as_deref().unwrap_or_default();
         let source_arn = format!("arn:aws:execute-api:{region}:{account_id}:{api_id}/authorizers/{id}");
-        let target = self.call.target(&lambda.function_arn(context)?, &source_arn, lambda.role.as_deref());
+        let target = authorized_target(
+            &self.call.plane.functions,
+            &lambda.function_arn(context)?,
+            &source_arn,
+            lambda.role.as_deref(),
+        );
         let target = target.map_err(GatewayError::AuthorizerConfiguration)?;
         let payload = self.call.received.track(lambda.authorizer.event(context, identity))?;
         // The integration's invocation has the request's own id.

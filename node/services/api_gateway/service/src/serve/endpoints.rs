@@ -13,7 +13,7 @@ use stator_api_gateway_state::{
     AccessLog, ApiKind, Apis, ControlError, Cors, DEFAULT, Definition, Document, Stage, StoredApi,
 };
 use stator_aws::arn::Owner;
-use stator_gateway::Gateway;
+use stator_gateway::{Gateway, Keys};
 use stator_lambda_state::{FunctionUrl, LambdaCatalog};
 use std::{
     collections::BTreeMap,
@@ -39,6 +39,8 @@ pub struct CompiledStage {
     /// The API's revision when the stage was compiled. Cache keys include it, so entries survive neither a deployment
     /// nor a change of the stage, such as a flush.
     pub revision: u64,
+    /// The `aws:ResourceTag` keys of the API and the stage.
+    pub tag_keys: Keys,
     pub cors: Option<CorsPolicy>,
     pub access_log: Option<CompiledAccessLog>,
     /// By route key. A route's series are created at its first request.
@@ -278,7 +280,18 @@ impl CompiledApi {
         let access_log = settings.access_log.as_ref().map(|log| compile_access_log(log, stream)).transpose()?;
         let keys = definition.router.values().map(|route| route.key.clone()).chain([NO_ROUTE.to_owned()]);
         let (metrics, revision) = (keys.map(|key| (key, OnceLock::new())).collect(), api.revision);
-        Ok(Arc::new(CompiledStage { context, settings, definition, revision, cors, access_log, metrics, document }))
+        let tag_keys = Keys::default().with_resource_tags(&api.tags(Some(name))?);
+        Ok(Arc::new(CompiledStage {
+            context,
+            settings,
+            definition,
+            revision,
+            tag_keys,
+            cors,
+            access_log,
+            metrics,
+            document,
+        }))
     }
 }
 
@@ -302,6 +315,7 @@ fn compile_url(url: &FunctionUrl, owner: Owner) -> Result<CompiledStage, Control
         settings: Stage::default(),
         definition: Arc::new(CompiledDefinition::compile(ApiKind::Http, &Definition::default())?),
         revision: 0,
+        tag_keys: Keys::default(),
         cors: cors.map(|cors| CorsPolicy::new(&cors, kind)).transpose()?,
         access_log: None,
         metrics: BTreeMap::from([(DEFAULT.to_owned(), OnceLock::new())]),

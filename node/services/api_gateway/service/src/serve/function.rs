@@ -11,7 +11,7 @@ use stator_api_gateway_protocol::{
 };
 use stator_api_gateway_state::PayloadFormat;
 use stator_environment::Environment;
-use stator_lambda_service::{HttpEvent, HttpInvokeError, HttpOutput, HttpStream, HttpTarget};
+use stator_lambda_service::{Functions, HttpEvent, HttpInvokeError, HttpOutput, HttpStream, HttpTarget};
 use std::{sync::Arc, time::Duration};
 
 /// The settings of an invocation with a proxy event.
@@ -23,15 +23,19 @@ pub struct ProxySettings {
     pub timeout: Duration,
 }
 
-impl Call<'_> {
-    /// Returns a function that API Gateway may invoke for `source_arn`, or the reason why it may not.
-    pub fn target(&self, arn: &str, source_arn: &str, role: Option<&str>) -> Result<Arc<HttpTarget>, String> {
-        let functions = &self.plane.functions;
-        let target = functions.http_target(arn).ok_or_else(|| format!("The function {arn} does not exist"))?;
-        functions.authorize_service(&target, (SERVICE_PRINCIPAL, source_arn), role.map(|arn| (arn, SESSION_NAME)))?;
-        Ok(target)
-    }
+/// Returns a function that API Gateway may invoke for `source_arn`, or the reason why it may not.
+pub(crate) fn authorized_target(
+    functions: &Functions,
+    arn: &str,
+    source_arn: &str,
+    role: Option<&str>,
+) -> Result<Arc<HttpTarget>, String> {
+    let target = functions.http_target(arn).ok_or_else(|| format!("The function {arn} does not exist"))?;
+    functions.authorize_service(&target, (SERVICE_PRINCIPAL, source_arn), role.map(|arn| (arn, SESSION_NAME)))?;
+    Ok(target)
+}
 
+impl Call<'_> {
     pub fn event(&self, payload: Bytes) -> HttpEvent {
         let request = &self.received.request;
         let trace_id = request.header("x-amzn-trace-id").unwrap_or_default().to_owned();

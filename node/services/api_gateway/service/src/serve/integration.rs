@@ -1,7 +1,7 @@
 //! Maps a request, calls the route's backend at most once, and maps the response.
 
 use super::{
-    BODY_BYTES_MAX, Result,
+    BODY_BYTES_MAX, Result, authorized_target,
     function::{ProxySettings, invoke_error},
     misconfigured,
     pipeline::{Call, RoutedCall},
@@ -156,12 +156,13 @@ impl RoutedCall<'_> {
 
     /// Returns the function `arn`, if the route's integration may invoke it.
     pub fn integration_target(&self, arn: &str) -> Result<Arc<HttpTarget>> {
-        self.call.target(arn, &self.source_arn(), self.compiled.integration()?.role()).map_err(misconfigured)
+        authorized_target(&self.call.plane.functions, arn, &self.source_arn(), self.compiled.integration()?.role())
+            .map_err(misconfigured)
     }
 
     /// Returns the `aws:SourceArn` of the integration's calls. It has the route's template instead of the request's
     /// path, because tools grant `API/*/*/pets/{id}` and `API/*/$default`, and so that a client cannot choose it.
-    fn source_arn(&self) -> String {
+    pub fn source_arn(&self) -> String {
         let StageContext { region, account_id, api_id, name, .. } = &self.call.stage.context;
         let path = &self.route.path;
         let method = if self.route.has_method() { self.call.received.request.method.as_str() } else { "" };

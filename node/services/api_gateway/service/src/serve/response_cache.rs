@@ -71,6 +71,7 @@ impl RoutedCall<'_> {
         } else {
             self.offload(context, move |context, route| route.integration()?.cache_key(context, revision)).await?
         };
+        let Some(key) = key else { return self.integrate(context, None, false).await };
         let key = self.call.received.track(key)?;
         let warning = self.apply_cache_control(context, &settings, &key)?;
         let cached = plane.responses.get(&key, plane.now());

@@ -70,7 +70,8 @@ async fn manage(call: Call<'_>, request: ManagementRequest, body: Body) -> Resul
     let body = body.read(BODY_BYTES_MAX, &received.budget).await.map_err(request_body_error)?;
     let caller = call.authenticate(&body, MANAGE_CONNECTIONS.service)?;
     if let Some(arn) = request.arn(&plane.gateway.owner().map_err(unavailable)?) {
-        let decision = caller.authorize(MANAGE_CONNECTIONS, (arn.as_str(), None), &received.request);
+        let tags = request.tag_keys(&plane.gateway.tables.catalog()).map_err(unavailable)?;
+        let decision = caller.authorize_tagged(MANAGE_CONNECTIONS, (arn.as_str(), None), &received.request, &tags);
         decision.map_err(|denial| GatewayError::AccessDenied(denial.message))?;
     }
     Ok(request.run(&plane.connections, body).await.unwrap_or_else(error_response).map(Body::from))
@@ -275,10 +276,13 @@ impl Session {
         // The template of a mock has no effect here, and may take long.
         let request = (!integration.maps_bodies()).then(|| integration.request(&context)).transpose()?;
         let Some((BackendRequest::FunctionProxy { function_arn, format, .. }, _)) = request else { return Ok(None) };
-        RoutedCall { call, route, compiled }.integration_target(&function_arn)?;
+        let routed = RoutedCall { call, route, compiled };
+        routed.integration_target(&function_arn)?;
         let ids = call.event(Bytes::new());
         Ok(Some(Disconnect {
             function_arn: function_arn.into_owned(),
+            source_arn: routed.source_arn(),
+            role_arn: integration.role().map(str::to_owned),
             request_id: ids.request_id,
             trace_id: ids.trace_id,
             event: String::from_utf8(event::encode(&context, format)).map_err(misconfigured)?,

@@ -112,6 +112,7 @@ impl Call<'_> {
     async fn invoke_lambda(&self, arn: &str, payload: Bytes) -> Result<Bytes, String> {
         let (functions, environment) = (&self.edge.deps.functions, &self.edge.deps.gateway.environment);
         let target = functions.http_target(arn).ok_or_else(|| format!("{arn} does not exist"))?;
+        functions.authorize_edge(&target)?;
         let random = environment.random.next_u128();
         let trace_id = format!("Root=1-{:08x}-{:024x}", environment.clock.wall_ms() / 1_000, random >> 32);
         let event = HttpEvent { request_id: Uuid::random(random).to_string(), trace_id, payload };

@@ -1,6 +1,9 @@
 //! The operations on rules and targets.
 
-use super::request::{Answer, Request, page};
+use super::{
+    action,
+    request::{Answer, Request, page},
+};
 use crate::{delivery::PRINCIPAL, timers::next_run_ms};
 use serde_json::Value;
 use stator_eventbridge_api::{
@@ -12,11 +15,22 @@ use stator_eventbridge_api::{
 use stator_eventbridge_state::RuleChange;
 use stator_gateway::{ANY_RESOURCE, EVERY_VALUE, Keys, Resource};
 
+const SOURCE_KEY: &str = "events:source";
+const DETAIL_TYPE_KEY: &str = "events:detail-type";
+
 impl Request<'_> {
     pub async fn put_rule(&self, input: PutRuleRequest) -> Answer<PutRuleResponse> {
         let named = self.named(&input.event_bus_name, Some(&input.name));
         let (arn, tags) = (named.arn(&self.owner), tags_of(input.tags.as_deref().unwrap_or_default())?);
-        self.authorize_creation(named, pattern_keys(input.event_pattern.as_deref()), &tags)?;
+        let pattern = input.event_pattern.as_deref().filter(|text| !text.is_empty());
+        let keys = pattern_keys(pattern);
+        self.authorize_creation(named, keys.clone(), &tags)?;
+        if pattern.is_some() {
+            // A pattern matches every value of a field that it lacks. AWS omits such a key, so only a `Deny` sees this.
+            let missing = Keys::default().with(SOURCE_KEY, [EVERY_VALUE]).with(DETAIL_TYPE_KEY, [EVERY_VALUE]);
+            let keys = keys.with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+            self.call.check_not_denied(action(Operation::PutRule), &named, &(keys, missing))?;
+        }
         let settings = settings_of(&input, named.bus)?;
         settings.role_arn.iter().try_for_each(|role| self.call.authorize_pass_role(role, PRINCIPAL, &arn))?;
         self.change_rule(named, RuleChange::Put(settings, tags)).await?;
@@ -130,5 +144,5 @@ fn pattern_keys(pattern: Option<&str>) -> Keys {
         Some(values) => values.iter().map(|value| value.as_str().unwrap_or(EVERY_VALUE)).collect(),
         None => Vec::from_iter(pattern.get("$or").map(|_| EVERY_VALUE)),
     };
-    Keys::default().with("events:source", values("source")).with("events:detail-type", values("detail-type"))
+    Keys::default().with(SOURCE_KEY, values("source")).with(DETAIL_TYPE_KEY, values("detail-type"))
 }

@@ -1,9 +1,8 @@
 //! Implements the operations on the event source mappings of Kinesis streams.
 
-use super::{Body, ControlCall};
-use crate::permissions::KinesisResource;
+use super::{Body, ControlCall, permissions::MappingSource};
 use futures::future::try_join_all;
-use stator_aws::model::ToJson;
+use stator_aws::{Error, model::ToJson};
 use stator_catalog::{Catalog, CatalogRefusal, Change, MappingId};
 use stator_cluster::{ChangeError, Deadline};
 use stator_kinesis_shards::LogRange;
@@ -15,7 +14,6 @@ use stator_lambda_api::{
 };
 use stator_lambda_state::{KinesisMapping, KinesisMappingChange, KinesisMappings, KinesisStart, MappingSettings};
 use stator_messaging::{Messages, MessagesError};
-use stator_policy::Action;
 use std::{collections::BTreeMap, sync::Arc};
 
 const CONCURRENT_READS_MAX: usize = 64;
@@ -29,7 +27,7 @@ impl KinesisMappingCall<'_, '_, '_> {
         let (random, now_ms) = (functions.environment.random.next_u128(), functions.environment.clock.wall_ms());
         let mut mapping = create_kinesis_mapping(input, catalog, owner, random, now_ms)?;
         self.0.authorizer().authorize_mapping_tags(mapping.id, &mapping.tags)?;
-        self.check_caller(catalog, &mapping)?;
+        self.check_caller(catalog, &mapping, &mapping.settings.function)?;
         self.check_settings(&mapping, None, &mapping.settings).await?;
         if let (KinesisStart::Latest(_), Some(stream)) = (&mapping.start, mapping.source(catalog)) {
             mapping.start = latest(&functions.messages, stream, *deadline).await.map_err(|error| {
@@ -49,7 +47,7 @@ impl KinesisMappingCall<'_, '_, '_> {
         let (enabled, expected) = (input.enabled, Box::new(known.settings.clone()));
         let settings = Box::new(update_kinesis_mapping(input, known.settings.clone(), catalog, &self.0.owner)?);
         if settings != expected || enabled == Some(true) {
-            self.check_caller(catalog, known)?;
+            self.check_caller(catalog, known, &settings.function)?;
         }
         self.check_settings(known, Some(&known.settings), &settings).await?;
         let change = KinesisMappingChange::Update { id: known.id, expected, settings, enabled };
@@ -78,17 +76,9 @@ impl KinesisMappingCall<'_, '_, '_> {
         Ok(describe_kinesis_mapping(mapping, &functions.tables.catalog(), owner))
     }
 
-    /// AWS asks the caller for no permission on the stream, but a mapping must not do for it what a policy denies.
-    fn check_caller(&self, catalog: &Catalog, mapping: &KinesisMapping) -> Result<(), LambdaError> {
-        let Some(stream) = mapping.source(catalog) else { return Ok(()) };
-        let check = |name, resource| self.0.call.check_not_denied(Action { service: "kinesis", name }, &resource, &());
-        for name in ["GetRecords", "GetShardIterator"] {
-            check(name, KinesisResource(&stream.arn, stream.policy.as_ref(), &stream.tags))?;
-        }
-        if let Some(consumer) = stream.consumers.iter().find(|consumer| consumer.arn == mapping.source_arn) {
-            check("SubscribeToShard", KinesisResource(&consumer.arn, consumer.policy.as_ref(), &consumer.tags))?;
-        }
-        Ok(())
+    fn check_caller(&self, catalog: &Catalog, mapping: &KinesisMapping, function: &str) -> Result<(), Error> {
+        let source = mapping.source(catalog).map(|stream| MappingSource::Kinesis(stream, &mapping.source_arn));
+        self.0.authorizer().check_mapping_caller(source, function)
     }
 
     /// Checks the function's role and the destination, as far as they differ from the `known` settings.

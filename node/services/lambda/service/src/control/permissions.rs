@@ -9,7 +9,7 @@ use crate::{
     bucket_destination::record_key,
     catalog_lease::no_leader,
     permissions::{
-        FunctionResource, MappingResource, Protected, RoleSession,
+        FunctionResource, MappingResource, Protected, RoleSession, SourceResource,
         caller::{lambda_action, tag_keys},
         may_assume, roles_of,
     },
@@ -18,18 +18,30 @@ use stator_aws::{
     Error,
     arn::{Arn, Owner},
 };
-use stator_catalog::{Catalog, Change, MappingId};
+use stator_catalog::{Catalog, Change, MappingId, StreamLabel, TableDescription};
 use stator_cluster::Deadline;
-use stator_dynamodb_api::operation::streams::label_text;
-use stator_gateway::{Action, Call};
+use stator_dynamodb_api::operation::{ItemAccess, streams::label_text};
+use stator_gateway::{Action, Call, Context};
 use stator_iam::{Iam, LAMBDA_SERVICE};
 use stator_item::{Item, Value};
+use stator_kinesis_state::Stream;
 use stator_lambda_api::{
     FunctionReference, LambdaError, function_arn, layer_arn,
     operation::{ChangeRequest, CreateFunction, Destination, ZipSource},
 };
 use stator_lambda_state::{self as state, FunctionLayer, LambdaCatalog, MappingChange, MappingSettings};
+use stator_sqs_api::queue_arn;
+use stator_sqs_state::Queue;
 use std::{collections::BTreeMap, sync::Arc};
+
+/// The resource from which an event source mapping reads.
+#[derive(Clone, Copy)]
+pub(super) enum MappingSource<'a> {
+    Table(&'a TableDescription, StreamLabel),
+    Queue(&'a Queue),
+    /// A stream, and the mapping's `EventSourceArn`, which may name one of its consumers.
+    Kinesis(&'a Stream, &'a str),
+}
 
 /// Checks the further permissions of one request.
 pub(super) struct Authorizer<'a, 'c> {
@@ -149,7 +161,7 @@ impl Authorizer<'_, '_> {
         self.try_destination(catalog, &session, &destination, &source).map_err(LambdaError::invalid)
     }
 
-    /// Checks the tags of a new mapping of a table's stream, and the permissions of the function's role.
+    /// Checks the permissions of the caller and of the function's role for the mapping of a table's stream.
     pub(super) async fn authorize_mapping(&self, change: &MappingChange) -> Result<(), LambdaError> {
         let (MappingChange::Create { id, settings, .. } | MappingChange::Update { id, settings, .. }) = change else {
             return Ok(());
@@ -165,6 +177,13 @@ impl Authorizer<'_, '_> {
             }
             _ => known.map(|known| (known.table, known.table_name.as_str(), known.stream)),
         };
+        let is_enabled = matches!(change, MappingChange::Update { enabled: Some(true), .. });
+        if is_enabled || known.is_none_or(|known| known.settings != *settings) {
+            let stream = source.and_then(|(table, _, stream)| {
+                Some(MappingSource::Table(catalog.stream_of(table, stream, 0)?.0, stream))
+            });
+            self.check_mapping_caller(stream, &settings.function)?;
+        }
         self.authorize_mapping_role(&catalog, (*id, known.map(|known| &known.settings)), settings, &|session| {
             let Some((table, name, stream)) = source else { return Ok(()) };
             session.authorize_stream((table, name), stream).map_err(|denial| {
@@ -175,6 +194,41 @@ impl Authorizer<'_, '_> {
                 )
             })
         })
+    }
+
+    /// Checks that a mapping does nothing for its caller that a policy denies it: reading `source`, if that exists, and
+    /// invoking `function`. AWS asks the caller for neither permission, so no `Allow` is needed.
+    pub(super) fn check_mapping_caller(&self, source: Option<MappingSource<'_>>, function: &str) -> Result<(), Error> {
+        let call = self.call;
+        if let Some(reference) = FunctionReference::parse(function) {
+            let function = FunctionResource::new(&reference.name, reference.qualifier.as_deref());
+            call.check_not_denied(lambda_action("InvokeFunction"), &function, &())?;
+        }
+        let check = |service, names: &[&str], resource: SourceResource<'_>, keys: &dyn Context| {
+            names.iter().try_for_each(|name| call.check_not_denied(Action { service, name }, &resource, keys))
+        };
+        match source {
+            None => Ok(()),
+            Some(MappingSource::Table(table, stream)) => {
+                let (catalog, arn) =
+                    (call.gateway.tables.catalog(), self.owner.stream_arn(&table.name, &label_text(stream)));
+                let resource =
+                    SourceResource(&arn, catalog.resource_policies().get(table.id, Some(stream)), &table.tags);
+                check("dynamodb", &["GetShardIterator"], resource, &())?;
+                check("dynamodb", &["GetRecords"], resource, &ItemAccess::all().without_table("GetRecords"))
+            }
+            Some(MappingSource::Queue(queue)) => {
+                let resource = SourceResource(&queue_arn(self.owner, &queue.name), queue.policy.as_ref(), &queue.tags);
+                check("sqs", &["ReceiveMessage", "DeleteMessage"], resource, &())
+            }
+            Some(MappingSource::Kinesis(stream, source_arn)) => {
+                let resource = SourceResource(&stream.arn, stream.policy.as_ref(), &stream.tags);
+                check("kinesis", &["GetRecords", "GetShardIterator"], resource, &())?;
+                let Some(consumer) = stream.consumers.iter().find(|one| one.arn == source_arn) else { return Ok(()) };
+                let resource = SourceResource(&consumer.arn, consumer.policy.as_ref(), &consumer.tags);
+                check("kinesis", &["SubscribeToShard"], resource, &())
+            }
+        }
     }
 
     /// Checks that the caller may give a new mapping these tags.

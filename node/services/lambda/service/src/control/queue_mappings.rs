@@ -1,8 +1,8 @@
 //! Implements the operations on the event source mappings of queues.
 
-use super::{Body, ControlCall};
-use crate::permissions::{Protected, QueueResource, RoleSession, versions_of};
-use stator_aws::model::ToJson;
+use super::{Body, ControlCall, permissions::MappingSource};
+use crate::permissions::{Protected, RoleSession, versions_of};
+use stator_aws::{Error, model::ToJson};
 use stator_catalog::{Catalog, CatalogRefusal, Change, MappingId};
 use stator_cluster::ChangeError;
 use stator_lambda_api::{
@@ -11,7 +11,6 @@ use stator_lambda_api::{
     operation::{create_mapping_error, create_queue_mapping, describe_queue_mapping, update_queue_mapping},
 };
 use stator_lambda_state::{QueueMapping, QueueMappingChange, QueueMappings};
-use stator_policy::Action;
 use stator_sqs_api::queue_name_of_arn;
 use stator_sqs_state::Queues;
 
@@ -24,7 +23,7 @@ impl QueueMappingCall<'_, '_, '_> {
         let mapping = create_queue_mapping(input, catalog, owner, functions.environment.random.next_u128())?;
         self.0.authorizer().authorize_mapping_tags(mapping.id, &mapping.tags)?;
         self.check_queue(catalog, &mapping.queue_arn, &mapping.settings.function)?;
-        self.check_caller(catalog, mapping.queue_name())?;
+        self.check_caller(catalog, &mapping, &mapping.settings.function)?;
         let change = QueueMappingChange::Create(Box::new(mapping));
         Ok(self.apply(change, |refusal| create_mapping_error(input, refusal)).await?.to_json())
     }
@@ -42,7 +41,7 @@ impl QueueMappingCall<'_, '_, '_> {
             self.check_queue(catalog, &known.queue_arn, &settings.function)?;
         }
         if settings != known.settings || enabled == Some(true) {
-            self.check_caller(catalog, known.queue_name())?;
+            self.check_caller(catalog, known, &settings.function)?;
         }
         let change =
             QueueMappingChange::Update { id: known.id, expected: Box::new(known.settings.clone()), settings, enabled };
@@ -69,13 +68,9 @@ impl QueueMappingCall<'_, '_, '_> {
         Ok(describe_queue_mapping(outcome.get::<QueueMappings>().ok_or_else(LambdaError::internal)?, &self.0.owner))
     }
 
-    /// AWS asks the caller for no permission on the queue, but a mapping must not do for it what the queue denies.
-    fn check_caller(&self, catalog: &Catalog, queue: &str) -> Result<(), LambdaError> {
-        let Some(queue) = catalog.section::<Queues>().get(queue) else { return Ok(()) };
-        for name in ["ReceiveMessage", "DeleteMessage"] {
-            self.0.call.check_not_denied(Action { service: "sqs", name }, &QueueResource(queue), &())?;
-        }
-        Ok(())
+    fn check_caller(&self, catalog: &Catalog, mapping: &QueueMapping, function: &str) -> Result<(), Error> {
+        let queue = catalog.section::<Queues>().get(mapping.queue_name());
+        self.0.authorizer().check_mapping_caller(queue.map(|queue| MappingSource::Queue(queue)), function)
     }
 
     /// Checks that the queue exists, that the function's role may read it, and that the function ends before a message

@@ -6,7 +6,6 @@ use stator_gateway::{Resource, find_tag};
 use stator_lambda_api::{function_arn, mapping_arn, operation::policy_document};
 use stator_lambda_state::{Function, LambdaCatalog};
 use stator_policy::{Kind, Policy};
-use stator_sqs_state::Queue;
 use std::collections::BTreeMap;
 
 /// Set in the revision of a function's policy, so that the gateway's cache cannot confuse it with a table's policy,
@@ -53,27 +52,11 @@ impl Resource for FunctionResource<'_> {
     }
 }
 
-/// The queue of an event source mapping.
-pub(crate) struct QueueResource<'a>(pub &'a Queue);
+/// The source of an event source mapping: its ARN, its policy and its tags.
+#[derive(Clone, Copy)]
+pub(crate) struct SourceResource<'a>(pub &'a str, pub Option<&'a ResourcePolicy>, pub &'a BTreeMap<String, String>);
 
-impl Resource for QueueResource<'_> {
-    fn arn(&self, owner: &Owner) -> String {
-        stator_sqs_api::queue_arn(owner, &self.0.name)
-    }
-
-    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        self.0.policy.as_ref()
-    }
-
-    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
-        find_tag(&self.0.tags, key)
-    }
-}
-
-/// A Kinesis stream or consumer: its ARN, its policy and its tags.
-pub(crate) struct KinesisResource<'a>(pub &'a str, pub Option<&'a ResourcePolicy>, pub &'a BTreeMap<String, String>);
-
-impl Resource for KinesisResource<'_> {
+impl Resource for SourceResource<'_> {
     fn arn(&self, _: &Owner) -> String {
         self.0.to_owned()
     }

@@ -7,31 +7,29 @@ use super::{Protected, caller::lambda_action};
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
 use stator_dynamodb_api::operation::{ItemAccess, streams::label_text};
-use stator_iam::{Identity, LAMBDA_SERVICE, service_may_assume};
+use stator_iam::{Identity, LAMBDA_SERVICE, ServiceRole};
 use stator_item::{Item, TableId, Value};
 use stator_kinesis_state::Stream;
 use stator_lambda_api::{FunctionReference, function_arn};
 use stator_lambda_state::{FunctionVersion, LATEST, LambdaCatalog, ResolvedQualifier};
-use stator_messaging::Sender;
-use stator_policy::{Action, Context, Keys, Kind, NamedPolicy, Policy};
-use std::{collections::BTreeMap, sync::Arc};
+use stator_policy::{Action, Context, Keys, Kind, Policy};
+use std::collections::BTreeMap;
 
-/// Returns the identity of a function that runs as `role`. It has no permissions if the role is missing or does not
-/// trust Lambda, unless the cluster has not adopted its functions' roles yet.
-pub(crate) fn function_identity(catalog: &Catalog, function: &str, role: &str, now_ms: u64) -> Identity {
-    let trusting = Identity::of_role(catalog, role, function).filter(|_| may_assume(catalog, function, role, now_ms));
-    let mut identity = trusting.unwrap_or_else(|| {
-        // This evaluates the trust policy without condition keys, and so misses a `Deny` that tests them.
-        let mut identity = Identity::of_service_role(catalog, LAMBDA_SERVICE, role, function, now_ms);
-        if service_may_assume(catalog, LAMBDA_SERVICE, role, now_ms) {
-            let denial = NamedPolicy { name: "trust policy".into(), policy: Arc::new(Policy::deny_all()) };
-            identity.permissions.identity = vec![denial];
-        }
-        identity
-    });
+/// Returns the identity of a function that runs as `role`, in a session that began at `issued_ms`. It has no
+/// permissions if the role is missing or does not trust Lambda, unless the cluster has not adopted its functions' roles
+/// yet.
+pub(crate) fn function_identity(
+    catalog: &Catalog,
+    function: &str,
+    role: &str,
+    issued_ms: u64,
+    now_ms: u64,
+) -> Identity {
     let arn = function_arn(&owner_of(catalog), function, None);
-    identity.caller = identity.caller.with_key("lambda:SourceFunctionArn", vec![arn]);
-    identity
+    let Identity { caller, permissions } = ServiceRole { service: LAMBDA_SERVICE, source_arn: &arn, role_arn: role }
+        .session(catalog, function, issued_ms, now_ms)
+        .unwrap_or_else(|_| Identity::of_unusable_role(catalog, role, function).with_session_keys(issued_ms));
+    Identity { caller: caller.with_key("lambda:SourceFunctionArn", vec![arn]), permissions }
 }
 
 /// Returns whether a role exists and trusts Lambda for the function with this name. The trust policy can test
@@ -39,7 +37,7 @@ pub(crate) fn function_identity(catalog: &Catalog, function: &str, role: &str, n
 /// role"), which is the function's unqualified ARN.
 pub fn may_assume(catalog: &Catalog, function: &str, role: &str, now_ms: u64) -> bool {
     let arn = function_arn(&owner_of(catalog), function, None);
-    Sender::may_assume(catalog, (LAMBDA_SERVICE, &arn), role, now_ms)
+    ServiceRole { service: LAMBDA_SERVICE, source_arn: &arn, role_arn: role }.check_trust(catalog, now_ms).is_ok()
 }
 
 /// Returns the roles of the versions that a reference can run: two for a weighted alias, and otherwise one. If the
@@ -77,7 +75,7 @@ pub(crate) struct RoleSession<'c> {
 
 impl<'c> RoleSession<'c> {
     pub fn new(catalog: &'c Catalog, function: &str, role: &str, now_ms: u64) -> RoleSession<'c> {
-        let identity = function_identity(catalog, function, role, now_ms);
+        let identity = function_identity(catalog, function, role, now_ms, now_ms);
         RoleSession { catalog, owner: owner_of(catalog), identity, now_ms }
     }
 

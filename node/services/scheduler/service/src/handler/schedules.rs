@@ -9,9 +9,9 @@ use crate::{
 use stator_aws::{memory, pagination};
 use stator_commands::messages::REPLY_BYTES_MAX;
 use stator_gateway::{ANY_RESOURCE, Keys, RequestMemory, Resource};
+use stator_iam::ServiceRole;
 use stator_item::Token;
 use stator_messages::EntityId;
-use stator_messaging::Sender;
 use stator_scheduler_api::{
     Operation,
     generated::*,
@@ -64,13 +64,12 @@ impl Request<'_> {
 
     /// Checks that the schedule's role trusts the service for its group, unless authentication is disabled.
     async fn check_trust(&self, schedule: &Schedule) -> Answer<()> {
-        let (role, now_ms) = (&schedule.target.role_arn, schedule.modified_ms);
-        let source_arn = group_arn(&self.owner, &schedule.group);
-        let is_known = Sender::may_assume(&self.messages.tables.catalog(), (PRINCIPAL, &source_arn), role, now_ms);
-        if is_known || self.call.identity()?.is_none() {
-            return Ok(());
-        }
-        if Sender::may_assume(&*self.call.refresh().await?, (PRINCIPAL, &source_arn), role, now_ms) {
+        let (source_arn, now_ms) = (group_arn(&self.owner, &schedule.group), schedule.modified_ms);
+        let role = ServiceRole { service: PRINCIPAL, source_arn: &source_arn, role_arn: &schedule.target.role_arn };
+        if self.call.identity()?.is_none()
+            || role.check_trust(&self.messages.tables.catalog(), now_ms).is_ok()
+            || role.check_trust(&*self.call.refresh().await?, now_ms).is_ok()
+        {
             return Ok(());
         }
         Err(invalid("The execution role you provide must allow AWS EventBridge Scheduler to assume the role."))

@@ -2,16 +2,13 @@
 //! permissions for dead-letter queue redrive".
 
 use super::request::{Found, QueueResource, Request, action, failed};
-use crate::move_tasks::{COMMIT_ATTEMPTS_MAX, MoveTask, MoveTasks, Status, TASKS_MAX};
+use crate::move_tasks::{COMMIT_ATTEMPTS_MAX, MoveTask, MoveTasks, SOURCE_OPERATIONS, Status, TASKS_MAX};
 use stator_aws::{Error, arn::Owner};
 use stator_item::Uuid;
 use stator_messages::{EntityId, Mode};
 use stator_sqs_api::{Operation, SqsError, check_queue_name, generated::*, queue_arn, queue_name_of_arn, requests};
 use stator_sqs_state::{Queue, Queues};
 
-/// The operations that a task performs on its source.
-const SOURCE_OPERATIONS: [Operation; 3] =
-    [Operation::ReceiveMessage, Operation::DeleteMessage, Operation::GetQueueAttributes];
 const RATE_MAX: u64 = 500;
 
 fn not_found(parameter: &str) -> SqsError {
@@ -96,7 +93,7 @@ pub(super) async fn start_move(
     let destination = input.destination_arn.as_deref().filter(|arn| !arn.is_empty());
     let destination = destination.map(|arn| queue_name_of_arn(&owner, arn).ok_or_else(|| not_found("DestinationArn")));
     let (destination, name) = (destination.transpose()?, queue_name_of_arn(&owner, &input.source_arn));
-    // The task keeps the caller's permissions, so these must be the latest.
+    // The task keeps its destinations, so decide them with the latest permissions.
     request.call.refresh().await?;
     let Found { catalog, queue } = find_source(request, ("SourceArn", name), &SOURCE_OPERATIONS).await?;
     let allowed = destinations(request, catalog.section(), &queue, destination)?;
@@ -105,6 +102,7 @@ pub(super) async fn start_move(
         id: Uuid::random(request.messages.environment.random.next_u128()).0,
         status: Status::Running,
         destination: destination.map(str::to_owned),
+        caller: request.call.stored_caller()?,
         allowed,
         rate,
         total: stats.ready + stats.in_flight + stats.delayed,

@@ -57,7 +57,7 @@ impl Resource for QueueResource<'_> {
 }
 
 /// Returns the IAM action of an operation.
-pub(super) fn action(operation: Operation) -> Action<'static> {
+pub(crate) fn action(operation: Operation) -> Action<'static> {
     let operation = if operation == Operation::StatorPeekMessages { Operation::ReceiveMessage } else { operation };
     Action { service: "sqs", name: operation.name().trim_end_matches("Batch") }
 }

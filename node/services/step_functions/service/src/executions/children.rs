@@ -12,6 +12,7 @@ use super::{
 use crate::tasks::{SERVICE_PRINCIPAL, SESSION_NAME};
 use serde_json::{Map, Value, json};
 use stator_cluster::Deadline;
+use stator_iam::ServiceRole;
 use stator_item::Uuid;
 use stator_messages::Commit;
 use stator_messaging::{SendError, Sender};
@@ -71,8 +72,9 @@ pub(super) async fn start(caller: &Caller, task: &Task, by: Deadline) -> Result<
         Err(failure) => return Ok(Err(failure)),
     };
     let sender = if executions.policies_are_enforced {
-        let (catalog, service) = (executions.messages.tables.catalog(), (SERVICE_PRINCIPAL, &*identity.machine_arn));
-        Sender::role(&catalog, service, &caller.role_arn, SESSION_NAME, executions.now_ms())
+        let role =
+            ServiceRole { service: SERVICE_PRINCIPAL, source_arn: &identity.machine_arn, role_arn: &caller.role_arn };
+        Sender::role(&executions.messages.tables.catalog(), role, SESSION_NAME, executions.now_ms())
     } else {
         Sender::trusted()
     };

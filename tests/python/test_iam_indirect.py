@@ -1,0 +1,260 @@
+"""A policy holds on indirect routes, and after the things that it names have changed."""
+
+import json
+
+import boto3
+import pytest
+
+from cluster import wait_until
+from conftest import create_table
+from iam import allow, create_role, create_user, denied, deny, iam_client, policy, trust_policy, unique
+from refusals import refused
+from web import ACCOUNT, GATEWAY_TRUST, Function, RestApi, WebSocketApi, connect
+
+STREAM = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}}
+
+
+def tags(**values):
+    return [{"Key": key, "Value": value} for key, value in values.items()]
+
+
+def new_table(cluster, **more):
+    return create_table(cluster.client(), unique("table"), **more)
+
+
+def session_client(cluster, service, assumed):
+    keys = assumed["Credentials"]
+    credentials = {"access_key": keys["AccessKeyId"], "secret_key": keys["SecretAccessKey"]}
+    return boto3.client(service, **cluster._settings(0, 1, 20, credentials), aws_session_token=keys["SessionToken"])
+
+
+class Queue:
+    def __init__(self, cluster, **attributes):
+        self.client, self.name = connect("sqs", cluster), unique("queue")
+        self.client.create_queue(QueueName=self.name, Attributes=attributes)
+        self.arn = f"arn:aws:sqs:{cluster.region}:{ACCOUNT}:{self.name}"
+
+    def depth(self):
+        reply = self.client.get_queue_attributes(QueueUrl=self.name, AttributeNames=["All"])
+        return int(reply["Attributes"]["ApproximateNumberOfMessages"])
+
+    def set_policy(self, statement):
+        self.client.set_queue_attributes(QueueUrl=self.name, Attributes={"Policy": policy(statement)})
+
+
+def test_paged_read_is_denied_if_its_last_key_has_a_hidden_attribute(web_node):
+    name = new_table(web_node)["TableName"]
+    visible = {"ForAllValues:StringEquals": {"dynamodb:Attributes": ["h", "r"]}}
+    client = create_user(web_node, allow("dynamodb:*", **visible)).client("dynamodb")
+    client.scan(TableName=name, ProjectionExpression="h")
+    query = {"KeyConditionExpression": "h = :h", "ExpressionAttributeValues": {":h": {"S": "a"}}}
+    for call, arguments in [(client.scan, {}), (client.query, query)]:
+        for selection in ({"ProjectionExpression": "h"}, {"Select": "COUNT"}):
+            with denied():
+                call(TableName=name, IndexName="by-l", **arguments, **selection)
+    with denied():
+        client.execute_statement(Statement=f'SELECT h FROM "{name}"."by-l"')
+
+
+def test_deny_of_a_session_tag_covers_its_other_spellings(web_node):
+    trusted = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": ["sts:AssumeRole", "sts:TagSession"]}
+    is_tenant = {"ForAnyValue:StringEquals": {"aws:TagKeys": "tenant"}}
+    role = create_role(web_node, trust=policy(trusted, trusted | {"Effect": "Deny", "Condition": is_tenant}))
+    sts = create_user(web_node, allow("sts:*")).client("sts")
+    sts.assume_role(RoleArn=role, RoleSessionName="ada", Tags=tags(colour="red"))
+    with denied():
+        sts.assume_role(RoleArn=role, RoleSessionName="ada", Tags=tags(Tenant="two"))
+
+
+def test_deny_holds_if_its_variable_is_a_tag_with_two_spellings(web_node):
+    barred = deny("dynamodb:Scan", StringEquals={"aws:username": "${aws:ResourceTag/barred}"})
+    user = create_user(web_node, allow("dynamodb:*"), barred)
+    name = new_table(web_node, Tags=tags(barred=user.name, Barred="nobody"))["TableName"]
+    with denied():
+        user.client("dynamodb").scan(TableName=name)
+
+
+def test_session_stays_denied_if_its_managed_policy_is_created_again(web_node):
+    iam, named = iam_client(web_node), {"PolicyName": unique("policy"), "PolicyDocument": policy(allow("dynamodb:*"))}
+    arn = iam.create_policy(**named)["Policy"]["Arn"]
+    role = create_role(web_node, allow("dynamodb:*"), trust=trust_policy(AWS=ACCOUNT))
+    assumed = connect("sts", web_node).assume_role(RoleArn=role, RoleSessionName="job", PolicyArns=[{"arn": arn}])
+    client = session_client(web_node, "dynamodb", assumed)
+    client.list_tables()
+    iam.delete_policy(PolicyArn=arn)
+    iam.create_policy(**named)
+    with denied():
+        client.list_tables()
+
+
+def name_in_queue_policy(cluster, statement):
+    Queue(cluster).set_policy(statement | {"Action": "sqs:SendMessage"})
+
+
+def name_in_topic_policy(cluster, statement):
+    text = policy(statement | {"Action": "sns:Publish"})
+    connect("sns", cluster).create_topic(Name=unique("topic"), Attributes={"Policy": text})
+
+
+def name_in_kinesis_policy(cluster, statement):
+    kinesis, name = connect("kinesis", cluster), unique("stream")
+    kinesis.create_stream(StreamName=name, ShardCount=1)
+    arn = f"arn:aws:kinesis:{cluster.region}:{ACCOUNT}:stream/{name}"
+    kinesis.put_resource_policy(ResourceARN=arn, Policy=policy(statement | deny("kinesis:PutRecord", arn)))
+
+
+def name_in_deployed_api_policy(cluster, statement):
+    api = RestApi(cluster, policy=policy(statement | {"Action": "execute-api:Invoke"})).mock("GET /").deploy()
+    api.call("update_rest_api", patchOperations=[{"op": "replace", "path": "/policy", "value": ""}])
+
+
+@pytest.mark.parametrize(
+    "name_in_policy", [name_in_queue_policy, name_in_topic_policy, name_in_kinesis_policy, name_in_deployed_api_policy]
+)
+def test_rename_of_a_user_is_refused_while_a_policy_names_it(web_node, name_in_policy):
+    user = create_user(web_node)
+    name_in_policy(web_node, deny("*") | {"Principal": {"AWS": user.arn}})
+    with refused("InvalidInput", "the policy of the"):
+        iam_client(web_node).update_user(UserName=user.name, NewUserName=unique("user"))
+
+
+def test_deny_by_tag_stops_a_route_but_an_allow_by_tag_does_not_open_it(web_node):
+    api = RestApi(web_node, tags={"stage": "live"}).mock("GET /", authorizationType="AWS_IAM").deploy()
+    is_live = {"StringEquals": {"aws:ResourceTag/stage": "live"}}
+    policies = [[allow("*")], [allow("*"), deny("*", **is_live)], [allow("*", **is_live)]]
+    assert [api.get(user=create_user(web_node, *statements)).status for statements in policies] == [200, 403, 403]
+
+
+def test_deny_by_the_tag_of_a_stage_stops_the_management_of_its_connections(web_node, web_function):
+    api = WebSocketApi(web_node)
+    api.route("$default", web_function, responds=True)
+    stage = f"arn:aws:apigateway:{web_node.region}::/apis/{api.id}/stages/live"
+    api.client.tag_resource(ResourceArn=stage, Tags={"stage": "live"})
+    user = create_user(web_node, allow("*"), deny("*", StringEquals={"aws:ResourceTag/stage": "live"}))
+    with api.open() as client:
+        client.send("{}")
+        connection = json.loads(client.recv(30))["requestContext"]["connectionId"]
+        assert api.get(f"/@connections/{connection}", user=user).status == 403
+        with denied():
+            user.client("apigatewaymanagementapi").get_connection(ConnectionId=connection)
+
+
+def test_stage_for_an_old_deployment_needs_pass_role_for_the_roles_that_it_brings_back(web_node, web_function):
+    api, role = RestApi(web_node), create_role(web_node, trust=GATEWAY_TRUST)
+    api.route("GET /", web_function, {"credentials": role})
+    old = api.call("create_deployment")["id"]
+    client = create_user(web_node, allow("apigateway:*")).client("apigateway")
+    client.create_stage(restApiId=api.id, stageName="current", deploymentId=old)
+    api.call("delete_method", **api.method("GET /"))
+    with denied("iam:PassRole"):
+        client.create_stage(restApiId=api.id, stageName="old", deploymentId=old)
+
+
+def test_import_cannot_change_tags_if_tagging_is_denied(web_node):
+    def document(value):
+        tag = {"name": "stage", "x-amazon-apigateway-tag-value": value}
+        return json.dumps({"openapi": "3.0.1", "info": {"title": "shop", "version": "1"}, "paths": {}, "tags": [tag]})
+
+    api = RestApi(web_node, document("live"))
+    user = create_user(web_node, allow("apigateway:*"), deny("apigateway:*", "arn:aws:apigateway:*::/tags/*"))
+    user.client("apigateway").put_rest_api(restApiId=api.id, mode="merge", body=document("live"))
+    with denied("/tags/"):
+        user.client("apigateway").put_rest_api(restApiId=api.id, mode="merge", body=document("test"))
+
+
+def table_source(cluster):
+    source = {"EventSourceArn": new_table(cluster, **STREAM)["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+    return source, "dynamodb:GetRecords"
+
+
+def queue_source(cluster):
+    return {"EventSourceArn": Queue(cluster).arn}, "sqs:ReceiveMessage"
+
+
+def kinesis_source(cluster):
+    name = unique("stream")
+    connect("kinesis", cluster).create_stream(StreamName=name, ShardCount=1)
+    arn = f"arn:aws:kinesis:{cluster.region}:{ACCOUNT}:stream/{name}"
+    return {"EventSourceArn": arn, "StartingPosition": "TRIM_HORIZON"}, "kinesis:GetRecords"
+
+
+@pytest.mark.parametrize("create_source", [table_source, queue_source, kinesis_source])
+def test_mapping_is_refused_to_a_caller_who_is_denied_its_source_or_its_function(web_node, create_source):
+    (source, read), function = create_source(web_node), Function(web_node, Role=create_role(web_node, allow("*")))
+    mappings = allow("lambda:*EventSourceMapping")
+    request = {"FunctionName": function.name, "Enabled": False, **source}
+    actions = (read, "lambda:InvokeFunction")
+    clients = {action: create_user(web_node, mappings, deny(action)).client("lambda") for action in actions}
+    for action, client in clients.items():
+        with denied(action):
+            client.create_event_source_mapping(**request)
+    created = create_user(web_node, mappings).client("lambda").create_event_source_mapping(**request)["UUID"]
+    for action, client in clients.items():
+        with denied(action):
+            client.update_event_source_mapping(UUID=created, Enabled=True)
+        client.update_event_source_mapping(UUID=created, Enabled=False)
+    function.client.delete_event_source_mapping(UUID=created)
+
+
+REVOCATIONS = {
+    "policy": lambda user, *_: iam_client(user.cluster).delete_user_policy(UserName=user.name, PolicyName="test"),
+    "key": lambda user, *_: iam_client(user.cluster).delete_access_key(UserName=user.name, AccessKeyId=user.access_key),
+    "source": lambda _, source, __: source.set_policy(deny("sqs:ReceiveMessage") | {"Principal": "*"}),
+    "destination": lambda _, __, destination: destination.set_policy(deny("sqs:SendMessage") | {"Principal": "*"}),
+}
+
+
+@pytest.mark.parametrize("revocation", REVOCATIONS)
+def test_redrive_fails_once_its_caller_has_lost_a_permission(web_node, revocation):
+    source, destination = Queue(web_node), Queue(web_node)
+    entries = [{"Id": str(number), "MessageBody": "a"} for number in range(10)]
+    for _ in range(10):
+        source.client.send_message_batch(QueueUrl=source.name, Entries=entries)
+    # The task must keep the address of its request, or this statement would stop it at once.
+    user = create_user(web_node, allow("sqs:*", IpAddress={"aws:SourceIp": "127.0.0.0/8"}))
+    move = {"SourceArn": source.arn, "DestinationArn": destination.arn, "MaxNumberOfMessagesPerSecond": 1}
+    user.client("sqs").start_message_move_task(**move)
+    wait_until(destination.depth, description="the first message")
+    REVOCATIONS[revocation](user, source, destination)
+
+    def failure():
+        return source.client.list_message_move_tasks(SourceArn=source.arn)["Results"][0].get("FailureReason")
+
+    assert wait_until(failure, description="the task's failure").startswith("AccessDenied")
+
+
+def test_rule_without_a_source_is_refused_only_by_a_deny_of_a_source(web_node):
+    def put(*statements, **settings):
+        create_user(web_node, *statements).client("events").put_rule(Name=unique("rule"), State="DISABLED", **settings)
+
+    is_payroll = {"ForAnyValue:StringEquals": {"events:source": "payroll"}}
+    guarded, anything = [allow("events:*"), deny("events:PutRule", **is_payroll)], '{"region": ["nowhere"]}'
+    with denied():
+        put(*guarded, EventPattern=anything)
+    put(*guarded, EventPattern='{"source": ["shop"]}')
+    put(*guarded, ScheduleExpression="rate(1 day)")
+    put(allow("events:*", StringEqualsIfExists={"events:source": "shop"}), EventPattern=anything)
+
+
+def test_sessions_of_rules_schedules_and_child_starts_have_their_time_of_issue(web_node):
+    services = [f"{name}.amazonaws.com" for name in ("events", "scheduler", "states")]
+    has_time = allow("*", DateGreaterThan={"aws:TokenIssueTime": "2020-01-01T00:00:00Z"})
+    role, source = create_role(web_node, has_time, trust=trust_policy(Service=services)), unique("source")
+    events, states, queue = connect("events", web_node), connect("stepfunctions", web_node), Queue(web_node)
+    target = {"Arn": queue.arn, "RoleArn": role}
+    events.put_rule(Name=source, EventPattern=json.dumps({"source": [source]}))
+    events.put_targets(Rule=source, Targets=[{"Id": "1", **target}])
+    events.put_events(Entries=[{"Source": source, "DetailType": "a", "Detail": "{}"}])
+    daily = {"ScheduleExpression": "rate(1 day)", "FlexibleTimeWindow": {"Mode": "OFF"}}
+    connect("scheduler", web_node).create_schedule(Name=source, Target=target, **daily)
+
+    def machine(state):
+        settings = {"name": unique("machine"), "definition": json.dumps({"StartAt": "a", "States": {"a": state}})}
+        return states.create_state_machine(roleArn=role, **settings)["stateMachineArn"]
+
+    task = {"Type": "Task", "Resource": "arn:aws:states:::states:startExecution", "End": True}
+    parent = machine(task | {"Parameters": {"StateMachineArn": machine({"Type": "Succeed"})}})
+    execution = states.start_execution(stateMachineArn=parent)["executionArn"]
+    wait_until(lambda: "stopDate" in states.describe_execution(executionArn=execution), description="the execution")
+    assert states.describe_execution(executionArn=execution)["status"] == "SUCCEEDED"
+    wait_until(lambda: queue.depth() == 2, description="the messages of the rule and the schedule")
