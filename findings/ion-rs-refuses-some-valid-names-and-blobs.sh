@@ -7,7 +7,7 @@
 #     {{A A==}} read
 #     {{AA= =}} refused
 #
-# node/services/backup/import/src/ion/subset.rs rewrites both before parsing.
+# node/services/backup/model/src/import/ion/subset.rs rewrites both before parsing.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

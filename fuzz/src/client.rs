@@ -9,10 +9,12 @@ use stator_aws::{
 };
 use stator_catalog::Catalog;
 use stator_commands::codec::{decode_command, encode_command};
-use stator_dax_api::control as accelerator;
-use stator_dax_protocol::{
-    Framer, KeyTypes, MessageFramer, read_attributes, read_condition, read_key, read_key_condition, read_projection,
-    read_update, read_value, write_key, write_value,
+use stator_dax_model::{
+    api::control as accelerator,
+    protocol::{
+        Framer, KeyTypes, MessageFramer, read_attributes, read_condition, read_key, read_key_condition,
+        read_projection, read_update, read_value, write_key, write_value,
+    },
 };
 use stator_expression::{
     Condition, KeyCondition, Kind, Placeholders, Projection, SearchCondition, SearchSchema, Update,
@@ -31,12 +33,12 @@ use std::{collections::BTreeMap, hint::black_box};
 pub fn request(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("DynamoDB_20120810.{}", String::from_utf8_lossy(operation));
-    let _ = black_box(stator_dynamodb_control_api::fuzz::parse_any(&target, body));
-    let _ = black_box(stator_backup_api::fuzz::parse_any(&target, body));
-    let _ = black_box(stator_auto_scaling_api::fuzz::parse_any(&target, body));
+    let _ = black_box(stator_dynamodb_model::control::fuzz::parse_any(&target, body));
+    let _ = black_box(stator_backup_model::api::fuzz::parse_any(&target, body));
+    let _ = black_box(stator_auto_scaling_service::api::fuzz::parse_any(&target, body));
     let scaling_target = format!("AnyScaleFrontendService.{}", String::from_utf8_lossy(operation));
-    let _ = black_box(stator_auto_scaling_api::fuzz::parse_any(&scaling_target, body));
-    for command in stator_dynamodb_api::fuzz::parse_any(&target, body).unwrap_or_default() {
+    let _ = black_box(stator_auto_scaling_service::api::fuzz::parse_any(&scaling_target, body));
+    for command in stator_dynamodb_model::api::fuzz::parse_any(&target, body).unwrap_or_default() {
         assert_eq!(
             decode_command(&encode_command(&command)),
             Ok(command),
@@ -62,16 +64,16 @@ pub fn lambda(input: &[u8]) {
         }
     }
     // Every rejected request must produce an error status and a valid JSON body.
-    if let Err(error) = stator_lambda_api::fuzz::parse_any((method, path, query), &headers, body) {
+    if let Err(error) = stator_lambda_model::api::fuzz::parse_any((method, path, query), &headers, body) {
         let owner = stator_aws::arn::Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
-        let wire = stator_lambda_api::LambdaError::into_response(error, &owner);
+        let wire = stator_lambda_model::api::LambdaError::into_response(error, &owner);
         assert!(wire.status >= 400 && Json::parse(&wire.rest_json()).is_some(), "{wire:?}");
     }
 }
 
 /// Fuzzes the validation of a function's zip package.
 pub fn package(input: &[u8]) {
-    let _ = black_box(stator_lambda_api::package::check(input));
+    let _ = black_box(stator_lambda_model::api::package::check(input));
 }
 
 /// Parses the input as each of the six kinds of expression, and evaluates those that parse.
@@ -132,7 +134,7 @@ fn item_of(json: &str) -> Item {
 pub fn statement(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     let parameters = [Value::String("a".into()), Value::Null];
-    let read = || stator_partiql::fuzz::parse_any(text, &parameters).map_err(|error| error.to_string());
+    let read = || stator_dynamodb_model::partiql::fuzz::parse_any(text, &parameters).map_err(|error| error.to_string());
     assert_eq!(read(), read(), "parsing the same statement twice gave different results");
 }
 
@@ -142,16 +144,23 @@ pub fn filter(input: &[u8]) {
     let (pattern, record) = split_line(input);
     let Ok(pattern) = std::str::from_utf8(pattern) else { return };
     // The second part also serves as a function's response to a queue's batch, and as a message or a Kinesis record.
-    assert!(stator_trigger::queue::processed(record, &[("a", None)]).is_none_or(|results| results.len() == 1));
-    let Ok(alone) = stator_trigger::Filter::parse([pattern]) else { return };
-    let message = stator_trigger::queue::Message { body: String::from_utf8_lossy(record).into(), ..Default::default() };
+    assert!(
+        stator_lambda_model::trigger::queue::processed(record, &[("a", None)]).is_none_or(|results| results.len() == 1)
+    );
+    let Ok(alone) = stator_lambda_model::trigger::Filter::parse([pattern]) else { return };
+    let message = stator_lambda_model::trigger::queue::Message {
+        body: String::from_utf8_lossy(record).into(),
+        ..Default::default()
+    };
     assert!(message.into_record("", &alone).is_none_or(|json| Json::parse(&json).is_some()));
-    let source = stator_trigger::kinesis::Source { filter: alone.clone(), ..Default::default() };
-    let data = stator_kinesis_state::Record { partition_key: pattern.to_owned(), data: record.to_vec().into() };
-    let converted = source.convert_record(stator_kinesis_state::SequenceNumber { shard: 0, number: 1 }, 0, 0, &data);
+    let source = stator_lambda_model::trigger::kinesis::Source { filter: alone.clone(), ..Default::default() };
+    let data = stator_kinesis_model::state::Record { partition_key: pattern.to_owned(), data: record.to_vec().into() };
+    let converted =
+        source.convert_record(stator_kinesis_model::state::SequenceNumber { shard: 0, number: 1 }, 0, 0, &data);
     assert!(!converted.is_visible || Json::parse(&converted.json).is_some());
     let record = serde_json::from_slice(record).unwrap_or_default();
-    let combined = stator_trigger::Filter::parse([r#"{"no such": ["x"]}"#, pattern]).expect("both patterns are valid");
+    let combined = stator_lambda_model::trigger::Filter::parse([r#"{"no such": ["x"]}"#, pattern])
+        .expect("both patterns are valid");
     assert!(!alone.matches(&record) || combined.matches(&record), "a filter must match if one of its patterns matches");
 }
 
@@ -160,7 +169,7 @@ pub fn logs(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("Logs_20140328.{}", String::from_utf8_lossy(operation));
     // Every rejected request must produce an error status and a valid JSON body.
-    if let Err(error) = stator_logs_api::fuzz::parse_any(&target, body) {
+    if let Err(error) = stator_logs_service::api::fuzz::parse_any(&target, body) {
         let wire = stator_aws::ErrorResponse::from(error);
         assert!(wire.status >= 400 && Json::parse(&wire.json()).is_some(), "{wire:?}");
     }
@@ -185,11 +194,11 @@ pub fn accelerator(input: &[u8]) {
 pub fn pattern(input: &[u8]) {
     let (text, message) = split_line(input);
     let (Ok(text), Ok(message)) = (std::str::from_utf8(text), std::str::from_utf8(message)) else { return };
-    let Ok(pattern) = stator_logs_api::FilterPattern::parse(text) else { return };
+    let Ok(pattern) = stator_logs_service::api::FilterPattern::parse(text) else { return };
     let matches = pattern.matches(message);
     let Some(inner) = text.trim().strip_prefix('{').and_then(|text| text.strip_suffix('}')) else { return };
     // Parsing can fail here if the pattern was already at the maximum nesting depth.
-    if let Ok(twice) = stator_logs_api::FilterPattern::parse(&format!("{{ ({inner}) && ({inner}) }}")) {
+    if let Ok(twice) = stator_logs_service::api::FilterPattern::parse(&format!("{{ ({inner}) && ({inner}) }}")) {
         assert_eq!(twice.matches(message), matches, "`(P) && (P)` gave a different result than the pattern `P`");
     }
 }
@@ -294,7 +303,7 @@ pub fn dax(input: &[u8]) {
     );
     if let Ok(Some((length, method))) = whole {
         let arguments = framer.arguments(&Bytes::copy_from_slice(&input[..length]));
-        for command in stator_dax_api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
+        for command in stator_dax_model::api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
             assert_eq!(
                 decode_command(&encode_command(&command)),
                 Ok(command),

@@ -115,20 +115,20 @@ fn check_number(input: &[u8]) {
 /// Fuzzes the decoding of partition log entries, commands and outcomes sent between nodes, catalog changes and the
 /// catalog. Non-canonical encodings are allowed, because these bytes are never used as keys.
 pub fn entry(input: &[u8]) {
-    stator_lambda_state::register();
-    stator_dax_state::register();
-    stator_eventbridge_state::register();
-    stator_scheduler_state::register();
-    stator_api_gateway_state::register();
-    stator_acm_state::register();
-    stator_cloudfront_state::register();
-    stator_backup_state::register();
-    stator_cluster_backup_state::register();
-    stator_sqs_state::register();
-    stator_sns_state::register();
-    stator_firehose_state::register();
-    stator_object_events_state::register();
-    stator_step_functions_state::register();
+    stator_lambda_model::state::register();
+    stator_dax_model::state::register();
+    stator_eventbridge_model::state::register();
+    stator_scheduler_service::state::register();
+    stator_api_gateway_model::state::register();
+    stator_acm_service::state::register();
+    stator_cloudfront_model::state::register();
+    stator_backup_model::state::register();
+    stator_cluster_backup_service::state::register();
+    stator_sqs_model::state::register();
+    stator_sns_model::state::register();
+    stator_firehose_service::state::register();
+    stator_object_events_service::state::register();
+    stator_step_functions_model::state::register();
     stator_iam::register();
     stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
     if let Ok(entry) = decode_entry(input) {
@@ -179,15 +179,16 @@ fn check_round_trip<T: std::fmt::Debug, E>(value: &T, decoded_again: Result<T, E
 
 /// Fuzzes the decoding of a batch of log events. Re-encoding an accepted batch must reproduce the input.
 pub fn batch(input: &[u8]) {
-    let Ok(events) = stator_logs_api::decode_batch(input) else { return };
-    let decoded_again = stator_logs_api::encode_batch(events.iter().map(|(at_ms, message)| (*at_ms, message.as_str())));
+    let Ok(events) = stator_logs_service::api::decode_batch(input) else { return };
+    let decoded_again =
+        stator_logs_service::api::encode_batch(events.iter().map(|(at_ms, message)| (*at_ms, message.as_str())));
     assert!(decoded_again == input, "re-encoding the log events did not reproduce the input");
 }
 
 /// Fuzzes archive formats: manifests, segment names, compression and the records of data files. Accepted manifests and
 /// records must survive a round trip.
 pub fn archive(bytes: &[u8]) {
-    use stator_archive::{
+    use stator_backup_model::archive::{
         File, Manifest, SealedFile, Segment, decode_changes, decode_rows, encode_changes, encode_rows, expand,
     };
     if let Ok(records) = expand(bytes) {
@@ -214,12 +215,12 @@ pub fn archive(bytes: &[u8]) {
 
 /// Fuzzes the names, the files and the JSON of the archive's metadata snapshots.
 pub fn metadata(input: &[u8]) {
-    use stator_cluster_backup_state::{Snapshot, file, layout::SnapshotName, replay, schedules::Lines};
+    use stator_cluster_backup_service::state::{Snapshot, file, layout::SnapshotName, replay, schedules::Lines};
     if let Some(name) = SnapshotName::parse(&String::from_utf8_lossy(input)) {
         assert_eq!(name.key().as_bytes(), input);
     }
     let stored = bytes::Bytes::copy_from_slice(input);
-    if let Ok((header, _)) = file::open("name", &stored, &stator_archive::Keyring::default()) {
+    if let Ok((header, _)) = file::open("name", &stored, &stator_backup_model::archive::Keyring::default()) {
         assert_eq!(file::verify(&stored), Ok(header));
     }
     assert!(Lines::decompress("name", input).is_err());

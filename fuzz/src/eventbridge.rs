@@ -1,14 +1,16 @@
 //! Fuzz targets for EventBridge and EventBridge Scheduler.
 
 use stator_aws::{arn::Owner, model::Input, rest::HttpRequest};
-use stator_eventbridge_api::{
-    event::{self, Entry},
-    generated::{PutEventsRequest, PutRuleRequest, PutTargetsRequest, TestEventPatternRequest},
-    rules::{describe_target, settings_of, targets_of},
-    transform::{Context, payload},
+use stator_eventbridge_model::{
+    api::{
+        event::{self, Entry},
+        generated::{PutEventsRequest, PutRuleRequest, PutTargetsRequest, TestEventPatternRequest},
+        rules::{describe_target, settings_of, targets_of},
+        transform::{Context, payload},
+    },
+    schedule_expression::Expression,
 };
-use stator_scheduler_api::{RunContext, generated::CreateScheduleInput, schedules::schedule_of};
-use stator_scheduler_expression::Expression;
+use stator_scheduler_service::api::{RunContext, generated::CreateScheduleInput, schedules::schedule_of};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 

@@ -1,7 +1,7 @@
 //! The fuzz target for Firehose.
 
 use stator_aws::{arn::Owner, model::Input};
-use stator_firehose_api::{
+use stator_firehose_service::api::{
     DESTINATION_ID, describe,
     generated::{CreateDeliveryStreamInput, UpdateDestinationInput},
     object_key, stream_of, updated_destination,

@@ -1,6 +1,6 @@
 //! Fuzz target for the inputs of `stator iam explain` and `stator iam suggest`.
 
-use stator_iam_tools::{
+use stator_iam_model::tools::{
     Account, Activity, Principal, Selection, error_of, parse_denial, table_and_policy_holder, user_of_access_key,
 };
 use stator_policy::{Kind, Policy};

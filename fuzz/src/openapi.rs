@@ -1,7 +1,9 @@
 //! The OpenAPI documents that API Gateway imports.
 
-use stator_api_gateway_openapi::{ExportOptions, ImportOptions, export, import};
-use stator_api_gateway_state::{Api, ApiKind};
+use stator_api_gateway_model::{
+    openapi::{ExportOptions, ImportOptions, export, import},
+    state::{Api, ApiKind},
+};
 
 /// Imports the input as each kind of API. A failed import must change nothing, and an imported API must be exportable.
 pub fn document(input: &[u8]) {

@@ -3,9 +3,9 @@
 use prost::Message;
 use stator_catalog::{
     Change, LinkOrigin, LinkedRegion, RegionChange,
+    sync::{Changes, Download, Piece},
     testing::{cluster, done, step_at},
 };
-use stator_catalog_sync::{Changes, Download, Piece};
 use stator_format::{decode, encode};
 use stator_iam::replication::{self, Operation, Replication, ReplicationChange, VersionVector};
 use stator_item::RegionId;

@@ -24,7 +24,7 @@ static LAYOUT: Layout = Layout::Structure(&[
 /// Fuzzes the query protocol. The input is a form-encoded body. The response that echoes it, and every error, must be
 /// well-formed XML.
 pub fn query(input: &[u8]) {
-    if let Err(error) = stator_sts_api::operation_of("", input) {
+    if let Err(error) = stator_sts_service::api::operation_of("", input) {
         assert_well_formed(&error.xml("urn:fuzz", "id"));
     }
     let Ok(parameters) = Parameters::parse("", input) else { return };
@@ -53,14 +53,16 @@ fn assert_well_formed(xml: &[u8]) {
 
 /// Fuzzes SNS requests, with their policies, URLs and notifications. The input is a form-encoded body.
 pub fn sns(input: &[u8]) {
-    if let Err(error) = stator_sns_api::fuzz::parse_any(input) {
+    if let Err(error) = stator_sns_model::api::fuzz::parse_any(input) {
         assert!((400..500).contains(&error.0.status), "{error:?}");
     }
 }
 
 /// Fuzzes KMS's DescribeKey. The input is the request body.
 pub fn kms(input: &[u8]) {
-    if let Err(stator_kms_api::KmsError(error)) = stator_kms_api::describe_key(input, &Owner::new("us-east-1", "0")) {
+    if let Err(stator_kms_service::api::KmsError(error)) =
+        stator_kms_service::api::describe_key(input, &Owner::new("us-east-1", "0"))
+    {
         assert!(error.status == 400 && Json::parse(&error.json()).is_some(), "{error:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! The fuzz target for API Gateway's mapping templates.
 
-use stator_api_gateway_templates::{ALLOCATED_BYTES_MAX, Template};
+use stator_api_gateway_model::templates::{ALLOCATED_BYTES_MAX, Template};
 
 /// Fuzzes the parser and the interpreter. The input is a template, a zero byte and a request body.
 pub fn template(input: &[u8]) {

@@ -1,8 +1,10 @@
 //! The fuzz targets for the definitions of Step Functions and their expressions.
 
 use serde_json::{Value, json};
-use stator_step_functions_expressions::{Budget, Intrinsic, Path, Random, Root, Scope, jsonata, measure};
-use stator_step_functions_language::{Definition, MachineType};
+use stator_step_functions_model::{
+    expressions::{Budget, Intrinsic, Path, Random, Root, Scope, jsonata, measure},
+    language::{Definition, MachineType},
+};
 
 /// Splits the input into an expression, a zero byte and a JSON document, which is optional.
 fn with_scope(input: &[u8], run: impl FnOnce(&str, &Scope)) {

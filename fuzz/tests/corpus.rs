@@ -7,8 +7,10 @@ use stator_commands::{
     codec::{encode_command, encode_outcome},
     items::WriteReply,
 };
-use stator_dynamodb_api::fuzz::{parse_any, vector_table};
-use stator_dynamodb_control_api::CreateTable;
+use stator_dynamodb_model::{
+    api::fuzz::{parse_any, vector_table},
+    control::CreateTable,
+};
 use stator_item::{Timestamp, row::decode_row};
 use stator_partition::{
     Effects, Entry,

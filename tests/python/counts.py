@@ -67,11 +67,13 @@ def lines_of_functions():
 
 
 def functions_of_types():
-    """Counts the functions of each type, across all files of its crate."""
+    """Counts the functions of each type, across all files of its crate. In a `model`, the module tells types apart."""
     count = Counter()
     for relative, code in sources():
+        is_model = relative.parts[1] == "services" and relative.parts[3] == "model"
+        scope = f"{crate_of(relative)}/src/{Path(relative.parts[5]).stem}" if is_model else crate_of(relative)
         for found in IMPL.finditer(code):
-            count[f"{crate_of(relative)}: {found[1]}"] += len(re.findall(r"\bfn \w+", found[2]))
+            count[f"{scope}: {found[1]}"] += len(re.findall(r"\bfn \w+", found[2]))
     return count
 
 

@@ -29,7 +29,7 @@ CRATES = {
         crate: f"node/core/{crate}"
         for crate in ["partition", "commands", "rows", "capacity", "catalog", "changelog", "item", "expression"]
     },
-    "trigger": "node/services/lambda/trigger",
+    "trigger": "node/services/lambda/model/src/trigger",
     **{f"{service}-state": f"node/services/{service}/state" for service in ["lambda", "dax", "backup"]},
 }
 HARMLESS = "node/core/mutants/harmless.toml"

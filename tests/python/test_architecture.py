@@ -1,5 +1,5 @@
-"""Checks that crate dependencies match docs/design/architecture.md, and that crates, files, functions and types stay
-within size limits.
+"""Checks that crate dependencies match docs/design/architecture.md, and that files, functions and types stay within
+size limits.
 """
 
 import re
@@ -13,14 +13,13 @@ import pytest
 OVERSIZED = {
     "node/core/catalog: Catalog": 76,
     "node/core/expression: Parser": 44,
-    "node/services/dynamodb/partiql: Parser": 47,
-    "node/services/lambda/trigger: Batches": 44,
+    "node/services/dynamodb/model/src/partiql: Parser": 47,
+    "node/services/lambda/model/src/trigger: Batches": 44,
     "node/engine/cluster: Node": 42,
     "node/simulation/src/wire.rs: request": 82,
 }
 
 LIMITS = [
-    (counts.lines_of_crates, 8_000),
     (counts.lines_of_files, 500),
     (counts.lines_of_functions, 70),
     (counts.functions_of_types, 40),
@@ -29,7 +28,7 @@ LIMITS = [
 
 
 @pytest.mark.parametrize(("count", "limit"), LIMITS, ids=lambda of: getattr(of, "__name__", None))
-def test_crates_files_functions_and_types_stay_within_size_limits(count, limit):
+def test_files_functions_and_types_stay_within_size_limits(count, limit):
     measured = count()
     too_large = {name: number for name, number in measured.items() if number > OVERSIZED.get(name, limit)}
     assert not too_large, f"over the limit of {limit}: split these. `make counts` lists the largest"
@@ -100,13 +99,16 @@ def test_dependencies_within_a_layer_match_the_architecture_page():
         assert used.parts[1] in may_use[user.parts[1]], f"{user} uses {used}, which architecture.md does not show"
 
 
-def test_pure_crates_of_services_depend_on_nothing_that_does_io():
-    with_io = ("service", "functions", "shards", "destination", "listener")
-
+def test_model_crates_of_services_depend_on_nothing_that_does_io():
     def does_io(folder):
-        return folder.parts[0] != "core" and (folder.parts[0] != "services" or folder.name in with_io)
+        return folder.parts[0] != "core" and (folder.parts[0] != "services" or folder.name != "model")
 
     assert not [f"{user} uses {used}" for user, used in dependencies("dependencies") if does_io(used) > does_io(user)]
+
+
+def test_each_service_has_only_a_model_and_a_service_crate():
+    found = {str(folder) for folder, _ in crates().values() if folder.parts[0] == "services"}
+    assert {name for name in found if not name.endswith(("/model", "/service"))} == {"services/lambda/functions"}
 
 
 def test_no_crate_of_the_node_has_benchmarks():

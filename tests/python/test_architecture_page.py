@@ -19,4 +19,4 @@ def test_architecture_page_lists_the_crate(crate):
         assert f"`{crate}/`" in page
         return
     (row,) = (line for line in page.splitlines() if line.startswith(f"| `{crate.parent}/`"))
-    assert crate.name in ("api", "state", "service") or f"`{crate.name}`" in row
+    assert crate.name in ("model", "service") or f"`{crate.name}`" in row

@@ -15,7 +15,7 @@ import task_models  # noqa: E402
 
 @pytest.mark.parametrize("settings", generate.all_settings(), ids=lambda path: path.parts[-3])
 def test_generated_files_match_the_pinned_models(settings):
-    checked_in = {path: path.read_text() for path in (settings.parent / "src/generated").iterdir()}
+    checked_in = {path: path.read_text() for path in (settings.parent / "generated").iterdir()}
     assert checked_in == generate.generate(settings), "the generated files are out of date: run `make generate`"
 
 
@@ -24,7 +24,7 @@ def test_models_of_workflow_tasks_match_the_pinned_models():
 
 
 def test_every_crate_with_generated_code_has_a_generator_settings_file():
-    crates = sorted(path.parents[1] for path in counts.ROOT.glob("node/services/*/*/src/generated"))
+    crates = sorted(path.parent for path in counts.ROOT.glob("node/services/*/*/src/*/generated"))
     assert crates and crates == [path.parent for path in generate.all_settings()]
 
 

@@ -36,7 +36,7 @@ PREFIX = "arn:aws:iam::000000000000"
 MANAGED = "arn:aws:iam::aws:policy"
 UNRESTRICTED = f"{MANAGED}/StatorUnrestrictedAccess"
 READS = policy(allow("dynamodb:GetItem"))
-API = Path(__file__).parents[2] / "node/services/iam/api/api.toml"
+API = Path(__file__).parents[2] / "node/services/iam/model/src/api/api.toml"
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from counts import ROOT, TESTS, is_test
 
 SYSTEM_SPECIFIC = (
     "node/engine/environment/src/os",
-    "node/engine/child_process/",
+    "node/engine/environment/src/child_process",
     "node/services/lambda/functions/src/sandbox",
 )
 LINUX_ONLY = re.compile(r'"/(?:proc|sys)\b|\b(?:target_os|os::linux|landlock::|seccompiler::|socket2::)')

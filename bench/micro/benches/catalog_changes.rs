@@ -4,9 +4,10 @@
 //! Every change is sent in its own message, which is the worst case.
 
 use stator_catalog::{
-    Catalog, Change, ChangeId, MembershipProposal, Role, Stamp, changed_partitions, encode_change, testing,
+    Catalog, Change, ChangeId, MembershipProposal, Role, Stamp, changed_partitions, encode_change,
+    sync::{ChangeRing, Changes, Snapshot, Version},
+    testing,
 };
-use stator_catalog_sync::{ChangeRing, Changes, Snapshot, Version};
 use stator_format::{decode, encode};
 use stator_item::{NodeId, PartitionId};
 use std::{

@@ -2,10 +2,9 @@
 //!
 //! `cargo bench -p stator-microbenchmarks --bench partiql [-- NAME [TIMES]]`.
 
+use stator_dynamodb_model::partiql::{KeyNames, KeySchema, Statement, extract_key};
 use stator_item::{KeyType, Number, Value};
-use stator_partiql::{KeyNames, KeySchema, Statement, extract_key};
-use std::hint::black_box;
-use std::time::Instant;
+use std::{hint::black_box, time::Instant};
 
 const NAMES: KeyNames<'static> = KeyNames { hash: &["artist"], range: &["track"] };
 const SCHEMA: KeySchema<'static> =

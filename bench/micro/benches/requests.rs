@@ -11,15 +11,13 @@ use stator_commands::{
     Command, Reply,
     items::{GetReply, PageReply, WriteReply},
 };
-use stator_dynamodb_api::fuzz::table;
-use stator_dynamodb_api::operation::{BatchWriteItem, GetItem, ManyItems, OneItem, PutItem, Query, Tables, UpdateItem};
-use stator_item::{Item, Number, Value};
-use stator_item::{json::write_row_item_json, row::item_encoding};
+use stator_dynamodb_model::api::{
+    fuzz::table,
+    operation::{BatchWriteItem, GetItem, ManyItems, OneItem, PutItem, Query, Tables, UpdateItem},
+};
+use stator_item::{Item, Number, Value, json::write_row_item_json, row::item_encoding};
 use stator_signer::Signer;
-use std::cell::RefCell;
-use std::hint::black_box;
-use std::sync::Arc;
-use std::time::Instant;
+use std::{cell::RefCell, hint::black_box, sync::Arc, time::Instant};
 
 const NOW_MS: u64 = 1_440_938_160_000;
 

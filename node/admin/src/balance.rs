@@ -5,10 +5,10 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use stator_admin_common::Size;
 use stator_catalog::{Catalog, Member, placement::target, resize::Resizes};
 use stator_cluster::{
     Node,
+    admin::Size,
     balance::{self, BalancerStatus, NodeStatus},
 };
 use stator_item::KeyPosition;

@@ -1,9 +1,9 @@
 //! The state of the disks, for the status: when they will be full, room for repairs, damage and the scrubber.
 
 use crate::status::table_name;
-use stator_admin_common::{Size, text};
 use stator_catalog::{Catalog, cluster::format_nodes, voters};
 use stator_cluster::{
+    admin::{Size, text},
     balance::{NodeLoss, SpaceStatus},
     disk::{Damage, DiskStatus},
 };

@@ -1,7 +1,7 @@
 //! The admin interface of encryption at rest: a node's status, and the rotation of its keys.
 
-use stator_admin_common::RpcResult;
 use stator_catalog::{Catalog, archive::Chain, encryption::EncryptionStatus};
+use stator_cluster::admin::RpcResult;
 use stator_environment::BoxFuture;
 use stator_proto::admin::{
     NodeEncryption, RotateEncryptionKeysReply, RotateEncryptionKeysRequest, key_rotation_server::KeyRotation,

@@ -1,10 +1,10 @@
 //! Counts the functions that are denied everything because their role is missing or does not trust Lambda.
 
-use stator_admin_common::text;
 use stator_catalog::Catalog;
+use stator_cluster::admin::text;
 use stator_iam::Iam;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_lambda_service::may_assume;
-use stator_lambda_state::LambdaCatalog;
 
 /// Returns a line for the operator, or `None` if the role of every version of every function is usable.
 pub(crate) fn unusable_roles_notice(catalog: &Catalog, now_ms: u64) -> Option<String> {

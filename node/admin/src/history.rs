@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use prost::Message;
 use ring::Ring;
-use stator_admin_common::newest_catalog;
 use stator_catalog::Catalog;
 use stator_cluster::{
     Node,
+    admin::newest_catalog,
     history::{self as exchange, LoadByToken},
 };
 use stator_gateway::Gateway;

@@ -2,8 +2,8 @@
 
 use super::Administration;
 use crate::{admission, signing_authority};
-use stator_admin_common::text;
 use stator_catalog::{Catalog, Change, JoinTokenHash, Secret};
+use stator_cluster::admin::text;
 use stator_proto::admin::{JoinSecretInfo, JoinSecretReply, JoinSecretRequest};
 use stator_transport::JoinSecret;
 use tonic::Status;

@@ -2,9 +2,11 @@
 
 use crate::audit;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_error_status};
 use stator_catalog::{AccessKey, Catalog, Change, Secret};
-use stator_cluster::{ChangeError, Node};
+use stator_cluster::{
+    ChangeError, Node,
+    admin::{CATALOG_TIMEOUT, RpcResult, change_error_status},
+};
 use stator_environment::Random;
 use stator_iam::{
     EntityKind, Iam, IamChange, Update,

@@ -46,10 +46,13 @@ pub use unrestricted::unrestricted_notice;
 pub use verdict::{Health, HealthStatus};
 
 use futures::StreamExt;
-use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_catalog, change_error_status};
 use stator_backup_service::admin::export;
 use stator_catalog::{AcceleratorView, Change, decommission::groups_count};
-use stator_cluster::{Node, decommission};
+use stator_cluster::{
+    Node,
+    admin::{CATALOG_TIMEOUT, RpcResult, change_catalog, change_error_status},
+    decommission,
+};
 use stator_dax_service::{Accelerator, admin as dax};
 use stator_dynamodb_service::{
     admin::{insights, tail},

@@ -1,8 +1,7 @@
 //! The admin calls for the maintenance hold, and for the progress of leaving nodes.
 
-use stator_admin_common::change_catalog;
 use stator_catalog::{Change, decommission::is_leaving};
-use stator_cluster::{Node, balance};
+use stator_cluster::{Node, admin::change_catalog, balance};
 use stator_proto::admin::{Drain, HoldNodesReply, HoldNodesRequest};
 use tonic::Status;
 

@@ -10,8 +10,8 @@ use stator_catalog::{
 };
 use stator_cluster::{Impairment, NoMajority, Node};
 use stator_gateway::ReadinessCheck;
+use stator_lambda_model::state::{LambdaCatalog, ProcessingResult};
 use stator_lambda_service::function_name;
-use stator_lambda_state::{LambdaCatalog, ProcessingResult};
 use stator_proto::admin::{FailingFunction, failing_function::Reason};
 use std::{
     collections::BTreeSet,

@@ -24,7 +24,7 @@ use operations::{OPERATIONS, Operation};
 use prost::Message;
 use resizes::RunningResizes;
 use stator_aws::Error;
-use stator_dynamodb_api::ApiError;
+use stator_dynamodb_model::api::ApiError;
 use stator_dynamodb_service::handler::Rights;
 use stator_gateway::{
     Action, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, Service,

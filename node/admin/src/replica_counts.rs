@@ -1,10 +1,12 @@
 //! Server side of `stator tables replicas`, and its lines in `stator status`.
 
-use stator_admin_common::{change_catalog, newest_catalog};
 use stator_catalog::{
     AcceleratorView, Catalog, Change, ReplicaCount, TableDescription, replica_count::tables_with_five_replicas, voters,
 };
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    admin::{change_catalog, newest_catalog},
+};
 use stator_proto::admin::{SetReplicaCountReply, SetReplicaCountRequest};
 use tonic::Status;
 

@@ -14,13 +14,16 @@ use futures::{
     stream::{self, BoxStream},
 };
 use selection::{Goal, Subject, move_towards};
-use stator_admin_common::{CATALOG_TIMEOUT, change_error_status, newest_catalog, text, unavailable};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, PartitionDescription,
     cluster::format_nodes,
     resize::{ResizeChange, Resizes},
 };
-use stator_cluster::{ChangeError, Node, resize::follows_capacity};
+use stator_cluster::{
+    ChangeError, Node,
+    admin::{CATALOG_TIMEOUT, change_error_status, newest_catalog, text, unavailable},
+    resize::follows_capacity,
+};
 use stator_item::{NodeId, PartitionId};
 use stator_proto::admin::{MergeTableRequest, ResizeProgress, SplitTableRequest};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

@@ -3,21 +3,20 @@
 use super::{Administration, balance, disk, health::failed_replicas, work};
 use crate::{encryption::plain_backups_notice, function_roles::unusable_roles_notice, readiness, unrestricted_notice};
 use futures::future::join_all;
-use stator_admin_common::text;
-use stator_api_gateway_state::Apis;
+use stator_api_gateway_model::state::Apis;
 use stator_backup_service::admin::health as archive_health;
 use stator_catalog::{
     AcceleratorView, Catalog, PartitionDescription, Role, TableDescription, TrustedAuthorities,
     decommission::{groups_count, is_leaving},
     resize::Resizes,
 };
-use stator_cloudfront_state::Distributions;
-use stator_cluster::{Impairments, ReplicaReport, Report};
+use stator_cloudfront_model::state::Distributions;
+use stator_cluster::{Impairments, ReplicaReport, Report, admin::text};
 use stator_cluster_backup_service::status as cluster_backup;
 use stator_dax_service::AcceleratorStats;
 use stator_global_tables_service::admin::anti_entropy;
 use stator_item::{NodeId, PartitionId, TableId};
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_proto::admin::{CacheStats, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica};
 use std::{
     collections::{BTreeMap, BTreeSet},

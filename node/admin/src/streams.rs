@@ -1,9 +1,12 @@
 //! The stream records in the status, and the call behind `stator tables drop-streams`.
 
-use stator_admin_common::{CATALOG_TIMEOUT, Size, change_catalog};
 use stator_backup_service::Archive;
 use stator_catalog::{Catalog, Change, archive::ArchiveChange};
-use stator_cluster::{Node, stream_quota::StreamUsage};
+use stator_cluster::{
+    Node,
+    admin::{CATALOG_TIMEOUT, Size, change_catalog},
+    stream_quota::StreamUsage,
+};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_proto::admin::{DropStreamsReply, DropStreamsRequest, NodeHealth, Streams};
 use std::collections::BTreeMap;

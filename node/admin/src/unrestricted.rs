@@ -1,9 +1,9 @@
 //! Counts the access keys and functions that have `StatorUnrestrictedAccess`, so that operators know to narrow them.
 
-use stator_admin_common::text;
 use stator_catalog::Catalog;
+use stator_cluster::admin::text;
 use stator_iam::{Entity, EntityKind, Iam, Policies, User, managed::UNRESTRICTED_ARN};
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 
 /// Returns a line for the operator, or `None` if no active key other than the root key and no function is unrestricted.
 pub fn unrestricted_notice(catalog: &Catalog) -> Option<String> {

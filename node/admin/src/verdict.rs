@@ -1,8 +1,7 @@
 //! Evaluates the cluster's health and produces advice for the operator, as a pure function of the status reply.
 
 use crate::NODE_DOWN_TIMEOUT;
-use stator_admin_common::text;
-use stator_cluster::NoMajority;
+use stator_cluster::{NoMajority, admin::text};
 use stator_item::{NodeId, PartitionId};
 use stator_proto::admin::{FailingFunction, Node, Replica, StatusReply, failing_function::Reason, replica::Role};
 use std::{collections::BTreeSet, fmt};

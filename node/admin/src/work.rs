@@ -1,7 +1,9 @@
 //! Converts unfinished background work to and from its form in health reports and the cluster status.
 
-use stator_admin_common::text;
-use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
+use stator_cluster::{
+    admin::text,
+    progress::{WorkKind, WorkReport, WorkState, merge},
+};
 use stator_proto::admin::{BackgroundWork, background_work::State};
 use std::{collections::BTreeSet, time::Duration};
 

@@ -12,7 +12,7 @@ use stator_environment::Network;
 use stator_jobs::Jobs;
 use stator_lambda_service::Invoker;
 use stator_messaging::Messaging;
-use stator_step_functions_expressions::jsonata::Jsonata;
+use stator_step_functions_model::expressions::jsonata::Jsonata;
 use stator_step_functions_service::{Executions, tasks::GatewayTasks};
 use stator_transactions::Recovery;
 use std::sync::Arc;
@@ -74,21 +74,21 @@ pub struct Workflows {
 /// Registers the decoders for the metadata that each service stores in the catalog (its catalog section). Must be
 /// called before a node is opened or a catalog is read. Idempotent.
 pub fn register_catalog_sections() {
-    stator_lambda_state::register();
-    stator_dax_state::register();
-    stator_backup_state::register();
-    stator_cluster_backup_state::register();
-    stator_sqs_state::register();
-    stator_sns_state::register();
-    stator_eventbridge_state::register();
-    stator_scheduler_state::register();
-    stator_api_gateway_state::register();
-    stator_acm_state::register();
-    stator_cloudfront_state::register();
-    stator_kinesis_state::register();
-    stator_firehose_state::register();
-    stator_object_events_state::register();
-    stator_step_functions_state::register();
+    stator_lambda_model::state::register();
+    stator_dax_model::state::register();
+    stator_backup_model::state::register();
+    stator_cluster_backup_service::state::register();
+    stator_sqs_model::state::register();
+    stator_sns_model::state::register();
+    stator_eventbridge_model::state::register();
+    stator_scheduler_service::state::register();
+    stator_api_gateway_model::state::register();
+    stator_acm_service::state::register();
+    stator_cloudfront_model::state::register();
+    stator_kinesis_model::state::register();
+    stator_firehose_service::state::register();
+    stator_object_events_service::state::register();
+    stator_step_functions_model::state::register();
     stator_iam::register();
     stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
 }
@@ -118,10 +118,10 @@ pub fn start(
     stator_sns_service::start_jobs(&jobs, &mut messaging, &settings.sns, registry);
     stator_eventbridge_service::start_jobs(&jobs, &mut messaging, registry);
     stator_scheduler_service::start_jobs(&jobs, &mut messaging, registry);
-    stator_kinesis_shards::start_jobs(&mut jobs, &mut messaging, registry);
+    stator_kinesis_service::shards::start_jobs(&mut jobs, &mut messaging, registry);
     stator_firehose_service::start_jobs(&mut jobs, &mut messaging, archive.buckets.clone(), registry);
-    let backlog_bytes_max = stator_kinesis_destination::backlog_bytes_max(settings.messaging.quota_bytes);
-    stator_kinesis_destination::start_jobs(&mut jobs, &messaging.messages, backlog_bytes_max, registry);
+    let backlog_bytes_max = stator_kinesis_service::destination::backlog_bytes_max(settings.messaging.quota_bytes);
+    stator_kinesis_service::destination::start_jobs(&mut jobs, &messaging.messages, backlog_bytes_max, registry);
     stator_object_events_service::start_jobs(&mut jobs, &mut messaging, archive.buckets.clone(), registry);
     let tasks = GatewayTasks::new(registry);
     let backends = stator_step_functions_service::Backends { tasks: tasks.clone(), jsonata };

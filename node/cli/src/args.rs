@@ -15,7 +15,7 @@ pub mod tables;
 #[cfg(test)]
 mod tests;
 
-pub use stator_cli_common::target::{AnyTarget, Target};
+pub use crate::common::target::{AnyTarget, Target};
 
 use clap::{FromArgMatches, Parser, Subcommand};
 use stator_server::{
@@ -39,7 +39,7 @@ pub struct Cli {
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Run an interactive demo: three nodes under a shop workload, where you can kill nodes and watch
-    Demo(stator_demo::DemoArgs),
+    Demo(crate::demo::DemoArgs),
     /// Run a local development node that accepts any credentials
     #[command(after_help = help::DEV_EXAMPLES, after_long_help = help::DEV_MORE)]
     Dev(Box<DevSettings>),

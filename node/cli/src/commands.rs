@@ -31,9 +31,9 @@ pub mod workflows;
 
 use crate::{
     args::{Cli, Command},
+    common::{connection, temporary},
     output,
 };
-use stator_cli_common::{connection, temporary};
 use stator_server::error::ServerError;
 use std::{future::Future, process::ExitCode};
 
@@ -50,7 +50,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
 
 fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
     match command {
-        Command::Demo(arguments) => return run_client(stator_demo::run(arguments)),
+        Command::Demo(arguments) => return run_client(crate::demo::run(arguments)),
         Command::Dev(settings) => dev::run(*settings),
         Command::Start(settings) => start::run(*settings, false),
         Command::Accelerator(settings) => start::run(*settings, true),

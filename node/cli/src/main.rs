@@ -2,8 +2,10 @@
 
 mod args;
 mod commands;
+mod common;
+mod demo;
 
-use stator_cli_common::output;
+use crate::common::output;
 use stator_server::{error::ServerError, logging};
 use std::{
     io::{self, Write},
@@ -14,7 +16,7 @@ fn main() -> ExitCode {
     // A server re-executes this binary to set up the sandbox of a Lambda function, and to run CloudFront Functions
     // and JSONata expressions. Check for these modes first, while the process has only one thread.
     if let Some(code) = stator_functions::sandbox::entry()
-        .or_else(stator_cloudfront_functions::entry)
+        .or_else(stator_cloudfront_service::functions::entry)
         .or_else(stator_step_functions_service::jsonata::entry)
     {
         return code;

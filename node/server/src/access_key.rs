@@ -2,9 +2,11 @@
 
 use crate::{encryption::files, error::ServerError, logging};
 use stator_admin::KeyPair;
-use stator_admin_common::{CATALOG_TIMEOUT, text};
 use stator_catalog::{AccessKey, Change};
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    admin::{CATALOG_TIMEOUT, text},
+};
 use stator_encryption::Encryption;
 use stator_environment::Random;
 use stator_iam::{EntityKind, Iam};

@@ -26,10 +26,9 @@ use stator_admin::{
     client::{connect, endpoint},
     socket_path, unrestricted_notice,
 };
-use stator_admin_common::text;
 use stator_assembly::Workflows;
 use stator_audit::{Audit, Event};
-use stator_cluster::{Node, NodeDeps};
+use stator_cluster::{Node, NodeDeps, admin::text};
 use stator_dynamodb_service::tail::TailDeps;
 use stator_environment::{DiskError, Environment, Rows};
 use stator_gateway::{Authentication, PublicEndpoint, Tls};
@@ -212,7 +211,7 @@ async fn start(mut node_settings: NodeSettings, [tls, web_tls]: [Option<Tls>; 2]
     let (administration, functions, workflows) =
         start_services(&node_settings, &mut opened, &links, &network, &audit, endpoints)?;
     let socket = Socket::serve(admin_path, administration.clone())?;
-    let gateway = (gateway, &node_settings, console::files(&node_settings.clients, &region));
+    let gateway = (gateway, &node_settings, console::handler(&node_settings.clients, &region));
     let others = (plain, sockets.operators, accelerator);
     let backends = (&functions.functions, &workflows, network.clone());
     let listeners = serve(gateway, (sockets.clients, tls), others, &administration, backends, opened.registry);

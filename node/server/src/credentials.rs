@@ -109,8 +109,7 @@ impl CredentialFiles {
 mod tests {
     use super::*;
     use stator_admin::{cluster_name, new_authority, signing_authority};
-    use stator_catalog::Catalog;
-    use stator_catalog::{Change, ClusterIdentity, FIRST_NODE, NodeInfo, Stamp};
+    use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, Stamp};
     use std::os::unix::fs::PermissionsExt;
 
     fn catalog(cluster_id: u128, authority: Secret<Bytes>) -> Catalog {

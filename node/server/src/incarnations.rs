@@ -7,9 +7,8 @@
 use crate::{error::ServerError, identity::IdentityFile};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stator_admin_common::text;
 use stator_catalog::CatalogRefusal;
-use stator_cluster::{ChangeError, ClusterError};
+use stator_cluster::{ChangeError, ClusterError, admin::text};
 use stator_item::NodeId;
 use stator_transport::{Incarnation, TonicNetwork};
 use std::{

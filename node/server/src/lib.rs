@@ -9,7 +9,7 @@ mod allocator;
 pub mod assembly;
 pub mod audit;
 mod ca_rotation;
-mod console;
+pub mod console;
 pub mod credentials;
 pub mod encryption;
 pub mod error;

@@ -8,8 +8,7 @@ use stator_assembly::{
     Workflows,
     gateway::{Backends, ForwardedRequests, build},
 };
-use stator_cloudfront_functions::Engine;
-use stator_cloudfront_service::control::CloudFront;
+use stator_cloudfront_service::{control::CloudFront, functions::Engine};
 use stator_cluster::NoMajority;
 use stator_dax_service::{
     RequestSource,

@@ -1,6 +1,6 @@
 //! Divides `--memory` among the parts of a node. See `docs/design/memory.md`.
 
-use stator_lambda_api::CODE_BODY_BYTES_MAX;
+use stator_lambda_model::api::CODE_BODY_BYTES_MAX;
 
 const MIB: u64 = 1 << 20;
 /// The program's code, its threads and other fixed costs.

@@ -10,9 +10,9 @@ use crate::{
     time_scale,
 };
 use stator_admin::KeyPair;
-use stator_admin_common::Size;
 use stator_assembly::AllSettings;
 use stator_catalog::TimeScale;
+use stator_cluster::admin::Size;
 use stator_gateway::{Authentication, TlsSettings};
 use stator_transport::JoinSecret;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};

@@ -11,10 +11,9 @@ use crate::{
     trust,
 };
 use prometheus_client::registry::Registry;
-use stator_archive::Keyring;
+use stator_backup_model::archive::Keyring;
 use stator_backup_service::{Archive, ArchiveDeps};
-use stator_catalog::AcceleratorView;
-use stator_catalog::TimeScale;
+use stator_catalog::{AcceleratorView, TimeScale};
 use stator_cluster::Node;
 use stator_cluster_backup_service::ClusterBackup;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects, Space};

@@ -11,8 +11,10 @@ use rustls::{
     sign::{CertifiedKey, SigningKey},
 };
 use rustls_pki_types::PrivatePkcs8KeyDer;
-use stator_api_gateway_listener::{SandboxServer, Server};
-use stator_api_gateway_service::{DataPlane, host_names};
+use stator_api_gateway_service::{
+    DataPlane, host_names,
+    listener::{SandboxServer, Server},
+};
 use stator_cluster::Node;
 use stator_environment::BoxFuture;
 use stator_functions::{Endpoint, HttpsEndpoint, Runner};

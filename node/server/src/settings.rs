@@ -19,7 +19,7 @@ use crate::error::ServerError;
 use accelerator::AcceleratorSettings;
 use clap::{Args, ValueEnum};
 use functions::FunctionSettings;
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use stator_format::{CLUSTER_FORMAT, CLUSTER_FORMAT_MAX};
 use std::{net::SocketAddr, path::PathBuf};
 use values::{account_id, address, host_and_port, origin, region};

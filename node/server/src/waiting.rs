@@ -4,8 +4,7 @@
 use crate::{console, error::ServerError, identity::Membership, node_settings::NodeSettings, sockets::Sockets};
 use futures::future::join_all;
 use prometheus_client::registry::Registry;
-use stator_admin::RemoteCalls;
-use stator_admin::{HealthMetrics, Socket, socket_path};
+use stator_admin::{HealthMetrics, RemoteCalls, Socket, socket_path};
 use stator_assembly::gateway::{Backends, build};
 use stator_audit::Audit;
 use stator_cluster::{NoMajority, Node};
@@ -45,7 +44,7 @@ impl StartupResponder {
         Ok(StartupResponder {
             ports: ports.collect::<Result<_, _>>().map_err(ServerError::io("cannot listen for clients"))?,
             settings: Settings { is_starting: true, ..settings.clone() },
-            static_files: console::files(&node_settings.clients, &member.region),
+            static_files: console::handler(&node_settings.clients, &member.region),
             data: node_settings.data.clone(),
             contacts: member.contacts().map(|(node, address)| (node, address.to_owned())).collect(),
         })

@@ -13,8 +13,10 @@ use crate::{
     trust,
 };
 use stator_admin::Administration;
-use stator_api_gateway_listener::{AllowedHosts, Server, Settings, Upstream, UpstreamSettings};
-use stator_api_gateway_service::{DataPlane, DataPlaneDeps};
+use stator_api_gateway_service::{
+    DataPlane, DataPlaneDeps,
+    listener::{AllowedHosts, Server, Settings, Upstream, UpstreamSettings},
+};
 use stator_cloudfront_service::serve::{Edge, EdgeCertificates, EdgeDeps, EdgeRedirect};
 use stator_environment::{Environment, TokioTasks};
 use stator_gateway::{PublicEndpoint, Tls};

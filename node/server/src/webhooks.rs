@@ -4,7 +4,7 @@ use crate::trust;
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use rustls::ClientConfig;
-use stator_api_gateway_listener::Dialer;
+use stator_api_gateway_service::listener::Dialer;
 use stator_environment::BoxFuture;
 use stator_http_client::HttpOptions;
 use stator_sns_service::HttpClient;

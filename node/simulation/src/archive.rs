@@ -3,7 +3,7 @@
 
 use crate::cluster::Cluster;
 use parking_lot::Mutex;
-use stator_archive::{
+use stator_backup_model::archive::{
     Folder,
     layout::{CLAIM, LEASE, MANIFESTS},
 };

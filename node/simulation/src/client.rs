@@ -5,7 +5,7 @@ use crate::{clock, cluster::Cluster, functions, strong_reads, wire, world::World
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_catalog::{BillingSpec, Change, TableSpec, TableStatus};
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::Environment;
 use stator_item::{NodeId, TableId};

@@ -16,8 +16,10 @@ use crate::{
 };
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
-use stator_assembly::gateway::{Backends, build};
-use stator_assembly::{AllSettings, Workflows};
+use stator_assembly::{
+    AllSettings, Workflows,
+    gateway::{Backends, build},
+};
 use stator_backup_service::Archive;
 use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
 use stator_cluster::{Node, NodeDeps, PartitionClient};
@@ -28,7 +30,7 @@ use stator_format::CLUSTER_FORMAT;
 use stator_gateway::{Authentication, GatewayDeps, Probes};
 use stator_global_tables_service::Links;
 use stator_item::{NodeId, RegionId};
-use stator_step_functions_expressions::jsonata::InProcess;
+use stator_step_functions_model::expressions::jsonata::InProcess;
 use std::{
     collections::BTreeMap,
     sync::{

@@ -33,7 +33,7 @@ use replicas::{Membership, Replicas};
 use restores::{Clocks, Restores};
 use serde_json::{Value as Json, json};
 use settings::Settings;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_workloads::{Counts, Shape};
 use std::{
     sync::{

@@ -3,7 +3,7 @@
 
 use crate::{client::retry_until_ok, cluster::Cluster};
 use serde_json::json;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 
 /// The value that means "no limit" in UpdateTable's `OnDemandThroughput`.
 const UNLIMITED: i64 = -1;

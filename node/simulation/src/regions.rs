@@ -18,7 +18,7 @@ use crate::{
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{Change, LinkOrigin, LinkedRegion, RegionChange};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

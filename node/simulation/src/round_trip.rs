@@ -9,7 +9,7 @@ use crate::{
     wire::create_table,
 };
 use serde_json::{Value as Json, json};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_workloads::Shape;
 use std::{sync::Arc, time::Duration};
 

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value as Json;
-use stator_archive::Keyring;
+use stator_backup_model::{
+    archive::Keyring,
+    import::{Compression, CsvOptions, Entry, Format, Reader, fuzz::read_all},
+};
 use stator_backup_service::{Archive, ArchiveDeps, Settings};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
-use stator_import::{Compression, CsvOptions, Entry, Format, Reader, fuzz::read_all};
 use stator_item::{NodeId, Value};
 use stator_objects::{MemoryBuckets, MemoryObjects};
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
@@ -211,7 +213,7 @@ impl Stores {
                 Err(ObjectError::NoSuchBucket(format!("there is no archive at {location}")))
             }),
             buckets: Arc::new(BucketsHandle { stores: self.clone(), node: id }),
-            temporary: stator_archive::memory_files(),
+            temporary: stator_backup_model::archive::memory_files(),
             settings,
         };
         Archive::new(node, deps, &mut Registry::default())

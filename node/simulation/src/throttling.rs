@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec, Throughput};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{KeyPart, KeyPosition, NodeId, PartitionId, TableId, Token};
 use stator_replica::Throttling;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -1,7 +1,7 @@
 //! Converts workload operations to API requests, and API responses back to workload answers.
 
 use serde_json::{Map, Value as Json, json};
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_workloads::{
     Answer, Consistency, Expression, Item, Operation, Outcome, PageSource, Shape, TransactItem, backup_wire,
     client::{ADDED_INDEX, Failure, GLOBAL_INDEX, LOCAL_INDEX, NEAREST_MAX, TableStatus, VECTOR_INDEX},

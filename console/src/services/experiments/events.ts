@@ -1,4 +1,4 @@
-// Derives summaries from the demo's events. The messages are those of node/demo/src/watch.rs.
+// Derives summaries from the demo's events. The messages are those of node/cli/src/demo/watch.rs.
 
 import { count, counted } from "../../ui/format.ts";
 import { EVENT_TONES } from "./labels.ts";

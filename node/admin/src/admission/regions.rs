@@ -8,7 +8,7 @@ use stator_catalog::{Catalog, Change, LinkOrigin, LinkedRegion, RegionChange, Re
 use stator_cluster::{ChangeError, Node};
 use stator_global_tables_service::Links;
 use stator_item::RegionId;
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_transport::{Cluster, LinkRegionReply, LinkRegionRequest, Refusal};
 
 /// Links this cluster with another cluster that presents a valid secret for linking regions. Sets `caller`, for the

@@ -8,7 +8,7 @@ use super::{
     policies::{base_table, denied_tables, hide_tables},
 };
 use crate::{Administration, Health, HealthStatus};
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_dynamodb_service::handler::Rights;
 use stator_item::PartitionId;
 use stator_proto::{

@@ -3,7 +3,7 @@
 use super::{operations::Operation, read};
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::Catalog;
-use stator_dynamodb_api::ApiError;
+use stator_dynamodb_model::api::ApiError;
 use stator_dynamodb_service::handler::Rights;
 use stator_gateway::{ANY_RESOURCE, Action, Call, Resource, find_tag};
 use stator_proto::{

@@ -13,7 +13,7 @@ use crate::{
 use futures::FutureExt;
 use stator_backup_service::admin::{Backups, tables as backups};
 use stator_cluster::NoMajority;
-use stator_dynamodb_api::ApiError;
+use stator_dynamodb_model::api::ApiError;
 use stator_dynamodb_service::{admin::insights::top_keys, handler::Rights};
 use stator_gateway::{ANY_RESOURCE, Action, Call};
 use stator_global_tables_service::admin::{conflicts, list_regions};

@@ -3,7 +3,7 @@
 
 use crate::resize::Replies;
 use futures::StreamExt;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_environment::Environment;
 use stator_proto::admin::ResizeProgress;
 use std::{collections::BTreeMap, time::Duration};

@@ -1,5 +1,5 @@
 use super::*;
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use stator_server::settings::{Durability, Throttling, TtlChanges};
 use std::{fs, path::Path};
 

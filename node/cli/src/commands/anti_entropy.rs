@@ -13,7 +13,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use stator_admin::client::Channel;
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_proto::admin::{
     Difference, Pass, Resolution, ResolveDifferencesRequest, StartVerificationRequest, TableRequest, Verification,
     anti_entropy_client::AntiEntropyClient,

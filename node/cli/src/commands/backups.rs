@@ -17,7 +17,7 @@ use crate::{
 };
 use serde_json::json;
 use stator_admin::client::Channel;
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_proto::backups::{
     Backup, BackupRequest, CreateBackupRequest, ListBackupsReply, ListBackupsRequest, Schedule, ScheduleBackupsRequest,
     Window, backup::Status, backups_client::BackupsClient,

@@ -4,8 +4,8 @@ use super::connection::{dynamodb::DynamoDb, s3::S3};
 use crate::{args::AnyTarget, output};
 use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
-use stator_admin_common::text;
-use stator_object_events_state::{
+use stator_cluster::admin::text;
+use stator_object_events_service::state::{
     Configuration, DestinationKind, Rule,
     api::{self, BucketStatus, EventSource, NewSource, SUBRESOURCE},
     webhook,

@@ -6,7 +6,7 @@ use crate::{
     output,
 };
 use serde_json::json;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{CaRotation, DescribeCaReply, DescribeCaRequest, RotateCaRequest, ca_rotation::Step};
 use stator_server::error::ServerError;
 

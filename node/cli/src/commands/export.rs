@@ -8,16 +8,18 @@ use crate::{args::Target, output};
 use clap::{Args, ValueEnum};
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use stator_admin_common::{Size, text};
 use stator_aws::arn::Owner;
-use stator_backup_service::exports::{Batch, Batches, Continuation, ExportStepError, Exporter};
-use stator_backup_state::export::{Export, ExportFormat, ExportPosition, ExportRequest, ExportState};
-use stator_catalog::JobId;
-use stator_environment::{Environment, Objects};
-use stator_export::{
-    Encoder, LinesEncoder,
-    columns::{Column, SchemaInference},
+use stator_backup_model::{
+    export::{
+        Encoder, LinesEncoder,
+        columns::{Column, SchemaInference},
+    },
+    state::export::{Export, ExportFormat, ExportPosition, ExportRequest, ExportState},
 };
+use stator_backup_service::exports::{Batch, Batches, Continuation, ExportStepError, Exporter};
+use stator_catalog::JobId;
+use stator_cluster::admin::{Size, text};
+use stator_environment::{Environment, Objects};
 use stator_objects::S3;
 use stator_proto::admin::{ReadExportReply, ReadExportRequest, StartExportReply, StartExportRequest};
 use stator_server::{
@@ -222,7 +224,7 @@ impl ExportRun {
             (self.columns, self.last_progress) = (inference.columns(), Instant::now());
         }
         #[cfg(feature = "parquet")]
-        return Ok(Box::new(stator_export::parquet::ParquetEncoder::new(&self.columns)?));
+        return Ok(Box::new(stator_backup_model::export::parquet::ParquetEncoder::new(&self.columns)?));
         #[cfg(not(feature = "parquet"))]
         Err(ExportStepError::Permanent(NO_PARQUET.to_owned()))
     }
@@ -244,8 +246,8 @@ impl ExportRun {
 }
 
 fn batch(reply: ReadExportReply) -> Result<Batch, ExportStepError> {
-    let entries =
-        stator_archive::decode_changes(reply.changes).map_err(|error| ExportStepError::Permanent(error.to_string()))?;
+    let entries = stator_backup_model::archive::decode_changes(reply.changes)
+        .map_err(|error| ExportStepError::Permanent(error.to_string()))?;
     let next = match (reply.ends_table, reply.ends_partition) {
         (true, _) => Continuation::End,
         (false, true) => Continuation::Partition,

@@ -1,4 +1,4 @@
-//! `stator iam`: explains policy decisions and suggests policies. `stator-iam-tools` has the logic.
+//! `stator iam`: explains policy decisions and suggests policies. `stator_iam_model::tools` has the logic.
 
 mod explain;
 mod suggest;

@@ -3,7 +3,7 @@
 use super::connection::{call_failed, connect_any};
 use crate::{args::AnyTarget, output};
 use serde_json::json;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{HotPartitionKey, InsightsReply, InsightsRequest, contributor::List};
 use stator_server::error::ServerError;
 

@@ -9,7 +9,7 @@ use crate::{
     },
     output,
 };
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{JoinSecretRequest, ListJoinSecretsRequest, RevokeJoinSecretRequest};
 use stator_server::error::ServerError;
 

@@ -6,7 +6,7 @@ use crate::{
     output,
 };
 use stator_admin::client::endpoint;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{CreateKeyRequest, DeleteKeyRequest, DisableKeyRequest, Key, ListKeysRequest, key::Status};
 use stator_server::{access_key::aws_env_commands, error::ServerError};
 

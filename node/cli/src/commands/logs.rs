@@ -3,7 +3,7 @@
 use super::connection::{call_failed, connect_any};
 use crate::{args::AnyTarget, output};
 use stator_admin::client::Channel;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{FindLogsRequest, LogEvent, admin_client::AdminClient};
 use stator_server::error::ServerError;
 use std::{

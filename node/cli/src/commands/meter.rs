@@ -2,7 +2,7 @@
 //! prints a new line periodically.
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_proto::backups::Progress;
 use std::{
     io::{self, Write},

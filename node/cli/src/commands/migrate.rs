@@ -8,7 +8,7 @@ use super::{import, meter::Meter};
 use crate::output;
 use clap::Args;
 use connect::Connections;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_migrate::{Error, Export, HttpsClient, Migration, Options, Phase, Verification, free_bytes, wall_ms};
 use stator_server::{error::ServerError, settings::time::duration};
 use std::{

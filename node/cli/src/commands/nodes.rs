@@ -6,7 +6,7 @@ use crate::{
     output,
 };
 use stator_admin::client::Channel;
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_proto::admin::{
     Drain, HoldNodesRequest, ListNodesReply, ListNodesRequest, Node, RemoveNodeRequest, admin_client::AdminClient,
 };

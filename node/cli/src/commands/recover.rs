@@ -2,8 +2,8 @@
 
 use super::connection::{call_failed, change_failed, socket_channel};
 use crate::{args::cluster::RecoverSettings, output};
-use stator_admin_common::text;
 use stator_catalog::cluster::format_nodes;
+use stator_cluster::admin::text;
 use stator_item::NodeId;
 use stator_proto::admin::{
     RecoverReply, RecoverRequest, Recovery, disaster_recovery_client::DisasterRecoveryClient, recovery::Loss,

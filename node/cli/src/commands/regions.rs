@@ -9,7 +9,7 @@ use crate::{
     output,
 };
 use serde_json::json;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{
     AddRegionReply, AddRegionRequest, Conflict, LinkedRegion, ListConflictsRequest, ListKeysRequest, ListRegionsReply,
     ListRegionsRequest, RegionSecretRequest, RemoveRegionRequest, StatusRequest, WrittenVersion,

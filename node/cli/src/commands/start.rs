@@ -2,7 +2,7 @@
 
 use super::serving_runtime;
 use crate::output;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_gateway::{Authentication, TlsSettings};
 use stator_server::{
     access_key::{RootKey, aws_env_commands},

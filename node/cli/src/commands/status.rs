@@ -14,7 +14,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use stator_admin::HealthStatus;
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_environment::Environment;
 use stator_proto::admin::{
     ArchiveLocation, Partition, Replica, StatusReply, StatusRequest, Streams, Table, replica::Role,

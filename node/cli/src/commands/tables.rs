@@ -10,7 +10,7 @@ use crate::{
     output,
 };
 use serde_json::json;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::{
     AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, DropStreamsRequest,
     ListTablesRequest, MergeTableRequest, PartitionKey, ResizeProgress, SetReplicaCountRequest, SplitTableRequest,

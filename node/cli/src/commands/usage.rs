@@ -4,7 +4,7 @@ use super::connection::{any_channel, call_failed};
 use crate::{args::AnyTarget, output};
 use clap::{Args, ValueEnum};
 use stator_admin::client::REPLY_BYTES_MAX;
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::usage::{GetUsageRequest, Period, usage_client::UsageClient};
 use stator_server::{error::ServerError, settings::time::timestamp_ms};
 use stator_usage_service::render::{Output, as_json, print};

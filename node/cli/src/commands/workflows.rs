@@ -5,7 +5,7 @@ use crate::{args::AnyTarget, output};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use stator_server::error::ServerError;
-use stator_step_functions_language::{Definition, Event, Graph, MachineType, state_statuses};
+use stator_step_functions_model::language::{Definition, Event, Graph, MachineType, state_statuses};
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]

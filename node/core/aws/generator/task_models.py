@@ -10,7 +10,7 @@ import tomllib
 
 from generate import ROOT, ModelError, load_model
 
-OUTPUT = ROOT / "node/services/step_functions/integrations/src/models.json"
+OUTPUT = ROOT / "node/services/step_functions/model/src/integrations/models.json"
 # By the name in `aws-sdk:` resources: the prefix of errors, and the service's folder.
 SERVICES = {
     "cloudwatchlogs": ("CloudWatchLogs", "logs"),
@@ -112,7 +112,8 @@ def protocol(metadata):
 def service(error_prefix, folder):
     settings = {"model": "dynamodb", "operations": DYNAMODB.split()}
     if folder:
-        settings = tomllib.loads((ROOT / "node/services" / folder / "api/api.toml").read_text())
+        (path,) = (ROOT / "node/services" / folder).glob("*/src/api/api.toml")
+        settings = tomllib.loads(path.read_text())
     model = load_model(settings["model"])
     shapes, operations = Shapes(model, settings), {}
     for name in sorted((model["operations"].keys() & settings["operations"]) - EXCLUDED):

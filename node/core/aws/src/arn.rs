@@ -4,6 +4,9 @@ use sha2::{Digest, Sha256};
 use stator_item::{TableId, Uuid};
 use std::fmt::Display;
 
+/// The alias of the only KMS key, which encrypts nothing.
+pub const DYNAMODB_KEY_ALIAS: &str = "alias/aws/dynamodb";
+
 /// The fields of `arn:partition:service:region:account:resource`. Any of them may be empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Arn<'a> {
@@ -53,6 +56,16 @@ impl Owner {
     /// Returns the ARN `arn:aws:service:region:account:resource`.
     pub fn arn(&self, service: &str, resource: impl Display) -> String {
         format!("arn:aws:{service}:{}:{}:{resource}", self.region, self.account_id)
+    }
+
+    /// Returns the id of the key behind [`DYNAMODB_KEY_ALIAS`]. It must never change: Terraform states contain it.
+    pub fn dynamodb_key_id(&self) -> Uuid {
+        hashed_uuid(&self.arn("kms", DYNAMODB_KEY_ALIAS))
+    }
+
+    /// Returns the ARN of the key behind [`DYNAMODB_KEY_ALIAS`].
+    pub fn dynamodb_key_arn(&self) -> String {
+        self.arn("kms", format_args!("key/{}", self.dynamodb_key_id()))
     }
 
     /// Returns a table's ARN, such as `arn:aws:dynamodb:us-east-1:000000000000:table/name`.

@@ -1,7 +1,7 @@
 //! Computes an upper bound on the memory needed to parse a request, without parsing it.
 //!
 //! The gateway reserves this amount before it parses. The bound covers the JSON tree, the validated input, the commands
-//! and one encoding of them. A test of `stator-dynamodb-api` checks it against an allocator.
+//! and one encoding of them. A test of `stator-dynamodb-model` checks it against an allocator.
 //! See `docs/design/memory.md`.
 
 use stator_expression::REPEATED_BYTES_MAX;

@@ -2,7 +2,7 @@
 
 mod table_requests;
 
-pub use stator_descriptions::OnDemandLimit;
+pub use crate::descriptions::OnDemandLimit;
 pub use table_requests::{
     BillingMode, BillingSpec, CapacityUpdate, GlobalIndexSpec, IndexUpdate, LocalIndexSpec, StreamUpdate, TableSpec,
     TableUpdate,

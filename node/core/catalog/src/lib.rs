@@ -21,6 +21,7 @@ pub mod cluster;
 pub mod codec;
 pub mod decommission;
 pub mod deleted_secrets;
+pub mod descriptions;
 pub mod encryption;
 pub mod global_table;
 pub mod hold;
@@ -37,11 +38,17 @@ pub mod resource_policy;
 pub mod routing;
 pub mod section;
 mod step;
+pub mod sync;
 pub mod system_table;
 #[doc(hidden)]
 pub mod testing;
 mod time_scale;
 
+pub use crate::descriptions::{
+    ON_DEMAND_WARM,
+    job::{JobId, JobIdError},
+    mapping, partition, scaling, secret, table,
+};
 pub use acceleration::{Acceleration, AcceleratorChange, AcceleratorView, ConsistencyLevel};
 pub use authority::{CaChange, CaRefusal, CaRotation, CaRotationStep, ClusterKeys, TrustedAuthorities};
 pub use catalog::{Catalog, DeletedTable};
@@ -74,8 +81,6 @@ pub use scaling::{
     ScalingCause, ScalingChange, ScalingPolicy, ScalingResource, SuspendedState, TargetTracking,
 };
 pub use secret::Secret;
-pub use stator_descriptions::job::{JobId, JobIdError};
-pub use stator_descriptions::{ON_DEMAND_WARM, mapping, partition, scaling, secret, table};
 pub use step::table_units_max;
 pub use system_table::SystemTable;
 pub use table::{

@@ -1,9 +1,13 @@
 //! Static checks of a parsed expression: the types of literal values, the order of bounds, and overlapping paths.
 
-use crate::error::Problem;
-use crate::evaluate::order;
-use crate::plan::condition::{Comparator, Operand, Test, ValueType};
-use crate::plan::path::{Path, Step};
+use crate::{
+    error::Problem,
+    evaluate::order,
+    plan::{
+        condition::{Comparator, Operand, Test, ValueType},
+        path::{Path, Step},
+    },
+};
 use stator_item::Value;
 use std::cmp::Ordering;
 

@@ -12,9 +12,10 @@ pub use condition::{
 };
 pub use update::{Action, AttributeUpdate, update};
 
-use crate::parser::OPERATORS_MAX;
-use crate::plan::path::Path;
-use crate::plan::projection::Projection;
+use crate::{
+    parser::OPERATORS_MAX,
+    plan::{path::Path, projection::Projection},
+};
 
 /// A validation error in legacy parameters. It displays as DynamoDB's error message.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]

@@ -25,11 +25,13 @@ mod tests;
 pub use error::{ExpressionError, Kind, Problem, UpdateError};
 pub use evaluate::Updated;
 pub use placeholders::{Expressions, Placeholders, REPEATED_BYTES_MAX, check_names, check_values};
-pub use plan::condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType};
-pub use plan::condition_builder::ConditionBuilder;
-pub use plan::key_condition::{KeyCondition, KeyTest, RangeCondition, ResolvedCompound, ResolvedKeyCondition};
-pub use plan::path::{PATH_DEPTH_MAX, Path, PathTooDeep, Step};
-pub use plan::projection::Projection;
-pub use plan::search_condition::{ResolvedSearch, SearchCondition, SearchFilter, SearchSchema};
-pub use plan::update::{Assignment, Update, ValueStep};
+pub use plan::{
+    condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType},
+    condition_builder::ConditionBuilder,
+    key_condition::{KeyCondition, KeyTest, RangeCondition, ResolvedCompound, ResolvedKeyCondition},
+    path::{PATH_DEPTH_MAX, Path, PathTooDeep, Step},
+    projection::Projection,
+    search_condition::{ResolvedSearch, SearchCondition, SearchFilter, SearchSchema},
+    update::{Assignment, Update, ValueStep},
+};
 pub use reserved::is_reserved;

@@ -13,9 +13,11 @@ mod projection;
 mod search_condition;
 mod update;
 
-use crate::error::{ExpressionError, Kind, Problem};
-use crate::lexer::{Lexer, Token, TokenKind};
-use crate::placeholders::{PLACEHOLDERS_TOTAL_BYTES_MAX, Placeholders, REPEATED_BYTES_MAX};
+use crate::{
+    error::{ExpressionError, Kind, Problem},
+    lexer::{Lexer, Token, TokenKind},
+    placeholders::{PLACEHOLDERS_TOTAL_BYTES_MAX, Placeholders, REPEATED_BYTES_MAX},
+};
 
 /// Maximum length of an expression in bytes.
 pub(crate) const EXPRESSION_BYTES_MAX: usize = 4096;

@@ -1,10 +1,8 @@
 //! Resolves the `#name` and `:value` placeholders of a request, and tracks which ones its expressions use.
 
 use crate::error::ExpressionError;
-use stator_item::value::check_name;
-use stator_item::{Item, Value};
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use stator_item::{Item, Value, value::check_name};
+use std::{cell::Cell, collections::BTreeMap};
 
 const NAMES: &str = "ExpressionAttributeNames";
 const VALUES: &str = "ExpressionAttributeValues";

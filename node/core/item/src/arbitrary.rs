@@ -1,8 +1,10 @@
 //! Proptest strategies for this crate. The values are small and favor bytes that are special in the encodings.
 
-use crate::key::KeyPart;
-use crate::number::Number;
-use crate::value::{Item, Value};
+use crate::{
+    key::KeyPart,
+    number::Number,
+    value::{Item, Value},
+};
 use bytes::Bytes;
 use proptest::prelude::*;
 

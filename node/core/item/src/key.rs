@@ -13,8 +13,7 @@ pub use layout::{
 };
 pub use position::KeyPosition;
 
-use crate::number::Number;
-use crate::value::Value;
+use crate::{number::Number, value::Value};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;

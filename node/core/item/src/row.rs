@@ -22,9 +22,11 @@ pub use decode::{decode_item, get_binary, get_item_attribute};
 pub use encode::{encode_item_into, item_encoding};
 pub use encoded::{EncodedValue, decode_item_shallow};
 
-use crate::size::{item_size, item_size_encoded};
-use crate::timestamp::Timestamp;
-use crate::value::{Item, NESTING_LEVELS_MAX, Value};
+use crate::{
+    size::{item_size, item_size_encoded},
+    timestamp::Timestamp,
+    value::{Item, NESTING_LEVELS_MAX, Value},
+};
 
 /// The format version of the rows that this release writes.
 pub const ROW_VERSION: u8 = 3;

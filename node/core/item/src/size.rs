@@ -2,11 +2,15 @@
 //!
 //! Source: Amazon DynamoDB Developer Guide, "DynamoDB item sizes and formats".
 
-use crate::key::Key;
-use crate::row::decode::one_level_less;
-use crate::row::view::{Attributes, View, tagged_string, utf8};
-use crate::row::{DECODED_LEVELS_MAX, RowError};
-use crate::value::{Item, Value};
+use crate::{
+    key::Key,
+    row::{
+        DECODED_LEVELS_MAX, RowError,
+        decode::one_level_less,
+        view::{Attributes, View, tagged_string, utf8},
+    },
+    value::{Item, Value},
+};
 
 /// Maximum size of an item in bytes, including attribute names and values.
 pub const ITEM_BYTES_MAX: usize = 400 * 1024;

@@ -1,11 +1,12 @@
 //! DynamoDB's ten attribute types.
 
-use crate::number::Number;
-use crate::row::EncodedValue;
+use crate::{number::Number, row::EncodedValue};
 use bytes::Bytes;
-use std::borrow::Cow;
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// An item or nested map: attribute names with their values. It is sorted, so that equal items have equal encodings.
 pub type Item = BTreeMap<String, Value>;

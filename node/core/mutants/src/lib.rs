@@ -389,7 +389,7 @@ impl Mutant {
     ];
 
     /// The bugs in durable messages. Unit tests of `stator-messaging`, `stator-replica` and
-    /// `stator-kinesis-shards` catch them, each by a scripted order of events.
+    /// `stator-kinesis-service` catch them, each by a scripted order of events.
     pub const OF_MESSAGES: &'static [Mutant] = &[
         Mutant::IgnoreSenderSequence,
         Mutant::RedirectKeepsNumber,
@@ -403,7 +403,7 @@ impl Mutant {
         Mutant::IgnoreClosedShards,
     ];
 
-    /// The bugs in workflows. Unit tests of `stator-step-functions-language` and `stator-step-functions-service` catch
+    /// The bugs in workflows. Unit tests of `stator-step-functions-model` and `stator-step-functions-service` catch
     /// them, each by a scripted order of events.
     pub const OF_WORKFLOWS: &'static [Mutant] = &[
         Mutant::TakeSecondResult,

@@ -1,12 +1,17 @@
-//! Runs the integrity checks of [`stator_check`] on a partition's state and rows.
+//! Runs the integrity checks of [`crate::integrity`] on a partition's state and rows.
 
 #[cfg(test)]
 mod tests;
 
-pub use stator_check::{CheckReport, FINDINGS_MAX, IndexComparison};
+pub use crate::integrity::{CheckReport, FINDINGS_MAX, IndexComparison};
 
-use crate::{change_log, global_indexes::IndexFeed, resize, state::PartitionState};
-use stator_check::{FeedSummary, Summary};
+use crate::{
+    change_log,
+    global_indexes::IndexFeed,
+    integrity::{FeedSummary, Summary},
+    resize,
+    state::PartitionState,
+};
 use stator_item::TableId;
 use stator_rows::{ReadError, ReadRows};
 
@@ -25,7 +30,7 @@ pub struct StoredPartition<'s> {
 
 /// Checks all rows of a partition. Returns an error if the rows could not be read to the end.
 pub fn check(state: &PartitionState, rows: &dyn ReadRows) -> Result<CheckReport, ReadError> {
-    stator_check::check(&summary(state), rows)
+    crate::integrity::check(&summary(state), rows)
 }
 
 /// Compares the given partitions of a table (`sources`) with the given partitions of one of its global indexes
@@ -39,7 +44,7 @@ pub fn compare_index<'s>(
         let with_items = partitions.iter().filter(|stored| has_items(stored.state));
         with_items.map(|stored| (summary(stored.state), stored.rows)).collect()
     };
-    stator_check::compare_index(index, &summaries(sources), &summaries(receivers), PENDING_ITEMS_MAX)
+    crate::integrity::compare_index(index, &summaries(sources), &summaries(receivers), PENDING_ITEMS_MAX)
 }
 
 fn has_items(state: &PartitionState) -> bool {

@@ -23,11 +23,13 @@ mod description;
 pub mod disk_usage;
 pub mod effects;
 pub mod evaluate;
+pub mod integrity;
 pub mod keys;
 pub mod overlay;
 pub mod pack;
 pub mod parts;
 pub mod resize;
+pub mod scan;
 pub mod state;
 #[cfg(test)]
 mod test_helpers;

@@ -4,11 +4,11 @@
 
 use crate::{
     command::{Answer, Read},
+    scan::search_page,
     state::ReadState,
 };
 use stator_commands::{Reply, vectors::Search};
 use stator_rows::ReadRows;
-use stator_scan::search_page;
 
 impl Read for Search {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {

@@ -7,6 +7,7 @@
 
 mod accelerators;
 mod access;
+pub mod admin;
 pub mod balance;
 mod capacity_grants;
 mod catalog;
@@ -42,6 +43,7 @@ mod settings;
 mod snapshot_progress;
 mod start_ts_clock;
 pub mod stream_quota;
+pub mod system_tables;
 mod tables;
 #[cfg(test)]
 mod testing;

@@ -17,8 +17,8 @@ use stator_catalog::{
     cluster::format_nodes,
     placement::{configurations, has_majority},
     recovery::Survivor,
+    sync::{Download, Piece, Snapshot, SyncError},
 };
-use stator_catalog_sync::{Download, Piece, Snapshot, SyncError};
 use stator_consensus::LogPosition;
 use stator_environment::DiskError;
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};

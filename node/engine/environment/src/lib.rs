@@ -9,6 +9,7 @@ pub mod agreed_time;
 #[cfg(test)]
 mod backoff_tests;
 pub mod budget;
+pub mod child_process;
 pub mod clock;
 pub mod disk;
 pub mod files;

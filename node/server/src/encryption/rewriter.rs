@@ -12,14 +12,13 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_admin::EncryptionControl;
-use stator_admin_common::CATALOG_TIMEOUT;
-use stator_archive::Folder;
 use stator_audit::Audit;
+use stator_backup_model::archive::Folder;
 use stator_catalog::{
     Catalog, Change,
     encryption::{EncryptedNodes, EncryptionReport, EncryptionStatus},
 };
-use stator_cluster::{Deadline, Node};
+use stator_cluster::{Deadline, Node, admin::CATALOG_TIMEOUT};
 use stator_cluster_backup_service::{SCHEDULES, SNAPSHOTS, file as metadata_file};
 use stator_encryption::{Backlog, Encryption, KeyFile, KeyId};
 use stator_environment::{BoxFuture, Priority, Rows};

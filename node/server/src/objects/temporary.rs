@@ -1,6 +1,6 @@
 //! Temporary files in the data directory, in which restores and exports sort archived changes.
 
-use stator_archive::TemporaryFiles;
+use stator_backup_model::archive::TemporaryFiles;
 use stator_environment::{Reservation, Space};
 use std::{
     fs::File,

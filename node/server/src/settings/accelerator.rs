@@ -3,8 +3,7 @@
 use super::{address, values};
 use clap::Args;
 use prometheus_client::registry::Registry;
-use stator_admin_common::Size;
-use stator_cluster::Node;
+use stator_cluster::{Node, admin::Size};
 use stator_dax_service::{Accelerator, Settings, serve_cache_watches};
 use stator_environment::Network;
 use std::{net::SocketAddr, sync::Arc};

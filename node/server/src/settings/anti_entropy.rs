@@ -2,7 +2,7 @@
 
 use super::values::positive_time;
 use clap::Args;
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use stator_global_tables_service::AntiEntropySettings;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Audit log settings. Management operations and rejected requests are audited without any opt-in.
 
 use clap::{Args, ValueEnum};
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 
 #[derive(Args, Debug)]
 pub struct AuditSettings {

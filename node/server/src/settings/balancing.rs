@@ -2,8 +2,8 @@
 
 use super::values::positive_time;
 use clap::{Args, ValueEnum};
-use stator_admin_common::Size;
 use stator_balancer::{Mode, Settings};
+use stator_cluster::admin::Size;
 use std::time::Duration;
 
 const HEADING: &str = "Balancing (use the same values on all nodes)";

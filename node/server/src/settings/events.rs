@@ -4,7 +4,7 @@ use super::values;
 use crate::{resources::disk_space, webhooks::WebhookClient};
 use clap::Args;
 use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use stator_sns_service::{AllowedHosts, HostPattern, Signer, SigningKey};
 use std::{
     path::{Path, PathBuf},

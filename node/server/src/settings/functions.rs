@@ -2,7 +2,7 @@
 
 use super::time::Retention;
 use clap::{Args, ValueEnum};
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use stator_functions::{RunnerSettings, SandboxMode};
 use std::{path::PathBuf, time::Duration};
 

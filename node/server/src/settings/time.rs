@@ -1,6 +1,6 @@
 //! Parsers for human-readable times such as `10m` or `2h`, and for log retention periods.
 
-use stator_logs_api::operation::RETENTION_DAYS;
+use stator_logs_service::api::operation::RETENTION_DAYS;
 use std::{
     str::FromStr,
     time::{Duration, SystemTime},

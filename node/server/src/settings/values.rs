@@ -1,7 +1,7 @@
 //! Parsers for individual flag values. Each error describes the expected format.
 
 use super::time;
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use std::{
     net::{SocketAddr, ToSocketAddrs},
     time::Duration,

@@ -4,8 +4,8 @@ use super::values;
 use crate::error::ServerError;
 use clap::Args;
 use http::Uri;
-use stator_admin_common::Size;
-use stator_api_gateway_listener::{HostPattern, IpNet, websocket::SocketLimits};
+use stator_api_gateway_service::listener::{HostPattern, IpNet, websocket::SocketLimits};
+use stator_cluster::admin::Size;
 use stator_gateway::{PublicEndpoint, Tls, TlsSettings};
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 

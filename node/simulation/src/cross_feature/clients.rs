@@ -12,7 +12,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_catalog::ConsistencyLevel;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use stator_workloads::Counts;
 use std::{

@@ -9,7 +9,7 @@ use crate::{
     world::Rng,
 };
 use serde_json::{Value as Json, json};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_global_tables_service::Message;
 use stator_item::NodeId;
 use std::{sync::atomic::Ordering, time::Duration};

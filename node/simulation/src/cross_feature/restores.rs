@@ -16,9 +16,9 @@ use crate::{
     swarm::Mix,
 };
 use serde_json::{Value as Json, json};
-use stator_backup_state::{BackupCatalog, export::ExportState};
+use stator_backup_model::state::{BackupCatalog, export::ExportState};
 use stator_catalog::{Catalog, TableStatus, archive::SKEW_TOLERANCE_MS};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::PartitionId;
 use stator_workloads::client::GLOBAL_INDEX;
 use std::time::Duration;

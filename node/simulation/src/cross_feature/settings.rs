@@ -10,9 +10,9 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_catalog::{Acceleration, AcceleratorChange, AcceleratorView, Change, ConsistencyLevel};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
-use stator_lambda_state::{LambdaCatalog, MappingChange};
+use stator_lambda_model::state::{LambdaCatalog, MappingChange};
 use stator_workloads::{Answer, Client as _, MappingOptions};
 use std::{collections::BTreeSet, time::Duration};
 

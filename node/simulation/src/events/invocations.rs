@@ -19,8 +19,8 @@ use stator_environment::{BoxFuture, Buckets};
 use stator_functions::{
     Deployment, FailureKind, Invocation, InvocationResult, Outcome, ProvisionedCount, ProvisionedTarget, RunError,
 };
+use stator_lambda_model::state::{EventInvokeConfigUpdate, FunctionChange, FunctionChangeKind, LATEST};
 use stator_lambda_service::{FunctionRunner, Functions, FunctionsDeps, Settings};
-use stator_lambda_state::{EventInvokeConfigUpdate, FunctionChange, FunctionChangeKind, LATEST};
 use std::{sync::Arc, time::Duration};
 
 pub(super) const TOPIC: &str = "invocations";

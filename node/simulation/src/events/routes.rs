@@ -9,7 +9,7 @@ use crate::functions;
 use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
 use stator_cluster::Node;
-use stator_lambda_state::{
+use stator_lambda_model::state::{
     FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
     ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings, UploadedCode,
 };

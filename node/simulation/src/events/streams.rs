@@ -13,7 +13,7 @@ use crate::functions::{self, delivery};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
-use stator_lambda_state::{
+use stator_lambda_model::state::{
     KinesisMapping, KinesisMappingChange, KinesisStart, MappingSettings, ProcessingResult, kinesis_source,
 };
 use stator_workloads::client::Delivery;

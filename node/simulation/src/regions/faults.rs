@@ -19,7 +19,7 @@ use crate::{
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, RegionChange};
 use stator_commands::regions::MERGE_ITEMS_MAX;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::{DiskError, Family};
 use stator_item::{NodeId, TableId};
 use std::time::Duration;

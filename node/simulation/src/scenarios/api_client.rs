@@ -5,7 +5,7 @@ use crate::client::RetryPolicy;
 use serde_json::{Value as Json, json};
 use stator_catalog::Change;
 use stator_cluster::Node;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use std::time::Duration;
 
 /// Retries quickly, because scenarios often have to act while an operation is still in progress.

@@ -25,7 +25,7 @@ use crate::{network::RequestPhase, stores::StoreFault};
 use fixture::{
     ArchiveFixture, KEYS, StepResult, backup_operation, ensure, small_settings, with_custom_fixture, with_fixture,
 };
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::Service;
 use stator_item::NodeId;
 use stator_workloads::{

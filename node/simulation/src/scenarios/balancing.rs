@@ -11,7 +11,7 @@ use stator_assembly::AllSettings;
 use stator_balancer::{Mode, Settings};
 use stator_catalog::{Catalog, Change, decommission::groups_count};
 use stator_cluster::balance;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{KeyPart, NodeId, PartitionId, Token};
 use std::time::Duration;
 use tokio::time::sleep;

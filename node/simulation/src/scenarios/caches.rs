@@ -14,7 +14,7 @@ use crate::{
 };
 use serde_json::json;
 use stator_catalog::ConsistencyLevel;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::Service;
 use stator_item::{KeyPart, NodeId, Token};
 use stator_partition::resize::successors;

@@ -8,7 +8,7 @@ use super::{
 };
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_replica::Throttling;
 
 /// Maximum number of requests before a limit must have been hit.

@@ -8,7 +8,7 @@ use super::{
 use crate::{client::NODE_TIMEOUT, clock::true_wall_ms};
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::{Direction, Family, KeyRange};
 use stator_item::NodeId;
 use stator_storage::memory::FileStep;

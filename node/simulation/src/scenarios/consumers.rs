@@ -12,7 +12,7 @@ use super::{
 use crate::cluster::Cluster;
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{NodeId, TableId};
 use stator_replica::{Backlog, Replica};
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};

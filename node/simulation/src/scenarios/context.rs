@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, MembershipPlan, MembershipProposal, Outcome, Role};
 use stator_cluster::ReplicaReport;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{KeyPart, KeyPosition, NodeId, PartitionId, TableId};
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},

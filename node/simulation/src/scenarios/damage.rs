@@ -8,7 +8,7 @@ use super::{
 use crate::replicas::{integrity_errors, rows_of};
 use bytes::Bytes;
 use serde_json::json;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::{Family, WriteBatch};
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use stator_cluster::{
     balance::{self, DiskSpace, Resources},
     disk,
 };
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::{Family, FreeSpace, WRITES_STOPPED};
 use stator_item::NodeId;
 use std::{sync::Arc, time::Duration};

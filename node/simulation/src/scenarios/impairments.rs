@@ -13,7 +13,7 @@ use crate::{
 };
 use serde_json::json;
 use stator_assembly::AllSettings;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use std::time::Duration;
 use tokio::time::sleep;

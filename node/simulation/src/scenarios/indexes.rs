@@ -7,7 +7,7 @@ use super::{
     context::{ScenarioContext, TABLE_NODES, never_quiescent, run_scenario},
 };
 use serde_json::{Value as Json, json};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 
 const TABLE: &str = "indexed";
 /// Vector length, chosen to exceed the number of components that the distance computation sums in one step.

@@ -8,7 +8,7 @@ use super::{
         never_quiescent, number_in, run_scenario,
     },
 };
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use std::time::Duration;
 

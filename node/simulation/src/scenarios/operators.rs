@@ -14,8 +14,10 @@ use crate::{
 };
 use stator_assembly::AllSettings;
 use stator_catalog::{Catalog, Change, MembershipProposal, PartitionDescription, Recovery, Role, recovery::recoveries};
-use stator_cluster::NoMajority;
-use stator_cluster::recovery::{Plan, RecoveryError};
+use stator_cluster::{
+    NoMajority,
+    recovery::{Plan, RecoveryError},
+};
 use stator_item::{NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;

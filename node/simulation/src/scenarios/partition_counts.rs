@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_balancer::{Mode, Settings};
 use stator_catalog::SystemTable;
-use stator_dynamodb_api::{Operation, operation::SCAN_PARTITIONS_MAX};
+use stator_dynamodb_model::api::{Operation, operation::SCAN_PARTITIONS_MAX};
 use stator_environment::Family;
 use stator_item::{NodeId, PartitionId, TableId};
 use std::time::Duration;

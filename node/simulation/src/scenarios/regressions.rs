@@ -12,7 +12,7 @@ use crate::{client::NODE_TIMEOUT, network::RequestPhase};
 use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_catalog::{GlobalIndex, TableDescription, TableStatus};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::Service;
 use stator_item::NodeId;
 use std::{sync::Arc, time::Duration};

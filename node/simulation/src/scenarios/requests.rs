@@ -11,7 +11,7 @@ use super::{
 use crate::network::NetworkConditions;
 use serde_json::{Value as Json, json};
 use stator_capacity::insights::{List, top};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -9,7 +9,7 @@ use super::{
 use crate::network::NetworkConditions;
 use serde_json::json;
 use stator_catalog::{Catalog, Resizes};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{KeyPart, NodeId, Number, PartitionId, TableId, Token};
 use std::{ops::Range, time::Duration};
 

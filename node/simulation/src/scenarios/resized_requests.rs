@@ -9,7 +9,7 @@ use super::{
 };
 use crate::network::RequestPhase;
 use serde_json::{Value as Json, json};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::Service;
 use stator_item::{KeyPart, NodeId, Token};
 use std::{sync::Arc, time::Duration};

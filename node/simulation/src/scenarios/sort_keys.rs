@@ -8,7 +8,7 @@ use super::{
 use crate::resize::{merge_at, propose, split_at};
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, Change, ResizeChange, Resizes};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{KeyPart, KeyPosition, Number, TableId};
 use std::{cell::Cell, time::Duration};
 use tokio::time::sleep;

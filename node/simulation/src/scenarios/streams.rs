@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_cluster::{Consistency, RECORD_WAIT_MAX};
 use stator_commands::streams::{DescribeShards, ReadShard};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::KeyPosition;
 use std::time::Duration;
 use tokio::time::sleep;

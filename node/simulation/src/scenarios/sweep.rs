@@ -15,7 +15,7 @@ use stator_commands::{
     items::Put,
     transactions::{Decide, Decision, ItemLocation, Prepare, TransactionId, TransactionWrite, Verdict},
 };
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{Item, Key, KeyPart, TableId, Timestamp, Token, Value, row::item_encoding};
 use stator_partition::PartitionState;
 use std::{collections::BTreeSet, time::Duration};

@@ -6,7 +6,7 @@ use super::{
     context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES, never_quiescent, run_scenario},
 };
 use serde_json::{Value as Json, json};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 
 async fn status(ctx: &ScenarioContext, node: NodeId, transaction: &Json, token: &str) -> Option<u16> {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{client::NODE_TIMEOUT, network::RequestPhase};
 use parking_lot::Mutex;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::Service;
 use stator_item::NodeId;
 use std::{

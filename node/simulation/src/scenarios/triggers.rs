@@ -24,8 +24,8 @@ use super::{
 use crate::functions::{BROKEN, Call, HEALTHY, arn};
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, MappingId, StartingPosition};
-use stator_dynamodb_api::Operation;
-use stator_lambda_state::{Destination, LambdaCatalog, MappingChange, MappingSettings, MappingState};
+use stator_dynamodb_model::api::Operation;
+use stator_lambda_model::state::{Destination, LambdaCatalog, MappingChange, MappingSettings, MappingState};
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use crate::{
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec, Throughput};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use stator_replica::Throttling;
 use std::{sync::Arc, time::Duration};

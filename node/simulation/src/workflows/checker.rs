@@ -3,7 +3,7 @@
 use super::{Order, Workflows, error_of, saga};
 use crate::events::api::Request;
 use serde_json::{Value as Json, json};
-use stator_step_functions_language::{
+use stator_step_functions_model::language::{
     Definition, Event, EventType, MachineType, StateStatus, Visit, check_history, state_visits,
 };
 use std::{collections::BTreeMap, time::Duration};

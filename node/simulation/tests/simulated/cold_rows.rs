@@ -4,7 +4,7 @@
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, TableSpec};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};

@@ -6,8 +6,10 @@ use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Node};
 use stator_commands::{Command, Reply, items::Count};
 use stator_item::NodeId;
-use stator_logs_api::{DAY_MS, Operation};
-use stator_logs_service::{Logs, Settings};
+use stator_logs_service::{
+    Logs, Settings,
+    api::{DAY_MS, Operation},
+};
 use stator_simulation::{cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 

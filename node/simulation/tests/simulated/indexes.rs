@@ -4,7 +4,7 @@
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::Service;
 use stator_item::{NodeId, PartitionId};
 use stator_simulation::{cluster::Cluster, network::RequestPhase, run::run_reliable};

@@ -4,9 +4,9 @@ use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{Change, MappingId, StartingPosition};
 use stator_cluster::progress::{WorkKind, WorkState};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
-use stator_lambda_state::{MappingChange, MappingSettings};
+use stator_lambda_model::state::{MappingChange, MappingSettings};
 use stator_simulation::{
     cluster::Cluster,
     drain::{await_drained, reports},

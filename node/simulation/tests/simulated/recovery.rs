@@ -7,7 +7,7 @@ use stator_cluster::{
     Node,
     recovery::{Plan, RecoveryError},
 };
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::{NodeId, TableId, Token};
 use stator_simulation::{client::create_table, cluster::Cluster, resize, run::run_reliable};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

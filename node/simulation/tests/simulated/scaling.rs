@@ -3,10 +3,9 @@
 
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_auto_scaling_api::Operation as ScalingOperation;
-use stator_auto_scaling_service::handler::AutoScaling;
+use stator_auto_scaling_service::{api::Operation as ScalingOperation, handler::AutoScaling};
 use stator_catalog::{Billing, BillingSpec, TableSpec, Throughput};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_gateway::Peer;
 use stator_item::{NodeId, PartitionId};
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};

@@ -4,7 +4,7 @@
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_catalog::{BillingSpec, StreamView, TableSpec};
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_item::NodeId;
 use stator_simulation::{client::create_table_from_spec, cluster::Cluster, functions, run::run_reliable};
 use stator_workloads::{Answer, MappingOptions, Operation};

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
 use stator_cluster::Tables;
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::Service;
 use stator_item::{KeyPart, NodeId, PartitionId, Token};
 use stator_simulation::{cluster::Cluster, replicas::differences, run::run_reliable};

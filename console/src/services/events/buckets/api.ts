@@ -1,4 +1,4 @@
-// StatorListBucketEvents, which is defined in node/services/object_events/state/src/api.rs.
+// StatorListBucketEvents, which is defined in node/services/object_events/service/src/state/api.rs.
 
 import { decodeXmlError } from "../../../api/query.ts";
 import { send } from "../../../api/request.ts";

@@ -3,7 +3,7 @@
 use super::functions::{Node, json_of, zipped};
 use serde_json::json;
 use stator_environment::Objects;
-use stator_lambda_api::operation::ZIP_BYTES_MAX;
+use stator_lambda_model::api::operation::ZIP_BYTES_MAX;
 
 #[tokio::test]
 async fn code_from_a_bucket_can_be_deployed_repeatedly() {

@@ -18,8 +18,8 @@ use stator_functions::{
 };
 use stator_gateway::Port;
 use stator_item::NodeId;
+use stator_lambda_model::state::{FunctionChange, FunctionChangeKind, LambdaCatalog};
 use stator_lambda_service::{FunctionRunner, Functions, FunctionsDeps, Membership, Settings, StoredCode};
-use stator_lambda_state::{FunctionChange, FunctionChangeKind, LambdaCatalog};
 use stator_objects::MemoryBuckets;
 use std::{
     io::{Cursor, Write},

@@ -6,8 +6,10 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value as Json, json};
 use stator_commands::Refusal;
 use stator_environment::{Environment, Task};
-use stator_logs_api::{LogsError, Operation};
-use stator_logs_service::{Logs, Settings};
+use stator_logs_service::{
+    Logs, Settings,
+    api::{LogsError, Operation},
+};
 use std::{sync::Arc, time::Duration};
 
 const GROUP: &str = "/aws/lambda/f";

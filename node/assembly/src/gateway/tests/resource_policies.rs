@@ -7,13 +7,15 @@ use super::{
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, Secret};
 use stator_cluster::{Deadline, Tables};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_environment::{Clock, SystemClock};
 use stator_gateway::Settings;
-use stator_lambda_api::SessionKey;
-use stator_lambda_state::{
-    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
-    LoggingConfig, UploadedCode,
+use stator_lambda_model::{
+    api::SessionKey,
+    state::{
+        FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
+        LoggingConfig, UploadedCode,
+    },
 };
 use stator_signer::Signer;
 use std::{collections::BTreeMap, time::Duration};

@@ -7,7 +7,7 @@ use stator_cluster::Deadline;
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Probes};
 use stator_messages::Origin;
 use stator_messaging::Messaging;
-use stator_step_functions_language::Resource;
+use stator_step_functions_model::language::Resource;
 use stator_step_functions_service::tasks::{GatewayTasks, TaskCall, Tasks};
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TestNodes};
 use std::{
@@ -31,7 +31,7 @@ async fn start(count: u64, request_timeout: Duration) -> TestNodes<Runner> {
         stator_sqs_service::start_jobs(&mut messaging, registry);
         stator_sns_service::start_jobs(jobs, &mut messaging, &Default::default(), registry);
         stator_eventbridge_service::start_jobs(jobs, &mut messaging, registry);
-        stator_kinesis_shards::start_jobs(jobs, &mut messaging, registry);
+        stator_kinesis_service::shards::start_jobs(jobs, &mut messaging, registry);
         messaging.start(jobs, registry);
         let node = &jobs.node;
         let deps = GatewayDeps {

@@ -9,7 +9,7 @@ use crate::{
     },
     output,
 };
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::backups::{
     Empty, RestoreClusterRequest, ScheduleCopyRequest, cluster_backups_client::ClusterBackupsClient,
 };

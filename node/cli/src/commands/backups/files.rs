@@ -3,12 +3,12 @@
 use super::key_label;
 use crate::{args::backups::Files, commands::meter::Meter, output};
 use serde_json::json;
-use stator_admin_common::{Size, text};
-use stator_archive::{FileError, Keyring, Manifest, layout::CLAIM};
+use stator_backup_model::archive::{FileError, Keyring, Manifest, layout::CLAIM};
 use stator_backup_service::{
     ArchiveError, Restorable, Store,
     admin::{ambiguous_history_message, kind_name},
 };
+use stator_cluster::admin::{Size, text};
 use stator_cluster_backup_service::{verify_copy, verify_metadata};
 use stator_environment::{Environment, ObjectError};
 use stator_proto::backups::Progress;

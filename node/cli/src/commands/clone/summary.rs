@@ -1,15 +1,15 @@
 //! Prints how a cloned cluster differs from the original cluster.
 
 use crate::output;
-use stator_admin_common::text;
-use stator_backup_state::BackupCatalog;
+use stator_backup_model::state::BackupCatalog;
 use stator_catalog::{Catalog, SystemTable, global_table::is_backfilling, loading::is_loading};
-use stator_eventbridge_state::Buses;
-use stator_firehose_state::DeliveryStreams;
-use stator_lambda_state::LambdaCatalog;
-use stator_object_events_state::{NotifyingBuckets, Source};
+use stator_cluster::admin::text;
+use stator_eventbridge_model::state::Buses;
+use stator_firehose_service::state::DeliveryStreams;
+use stator_lambda_model::state::LambdaCatalog;
+use stator_object_events_service::state::{NotifyingBuckets, Source};
 use stator_server::identity::Membership;
-use stator_sns_state::Topics;
+use stator_sns_model::state::Topics;
 use std::path::Path;
 
 pub fn print(original: &Catalog, clone: &Membership, data: &Path) {

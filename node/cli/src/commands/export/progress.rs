@@ -2,8 +2,10 @@
 //! last key read gives an estimate of the remaining work.
 
 use crate::commands::meter::Meter;
-use stator_backup_state::export::{Export, ExportState};
-use stator_export::ItemChange;
+use stator_backup_model::{
+    export::ItemChange,
+    state::export::{Export, ExportState},
+};
 use stator_proto::backups::Progress;
 
 /// Returns a callback that updates the progress display for each batch read, starting from the export's current

@@ -13,7 +13,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use stator_aws::arn::{Arn, Owner};
 use stator_environment::Environment;
-use stator_iam_tools::{
+use stator_iam_model::tools::{
     Account, Principal, Simulation, Subject, TableState, parse_denial, table_and_policy_holder, user_of_access_key,
 };
 use stator_proto::admin::StatusRequest;

@@ -4,7 +4,7 @@ use crate::output;
 use clap::Args;
 use stator_audit::VerifyError;
 use stator_encryption::Encryption;
-use stator_iam_tools::{Activity, Principal, Selection};
+use stator_iam_model::tools::{Activity, Principal, Selection};
 use stator_server::{
     audit::FOLDER,
     encryption::unlock,

@@ -3,8 +3,8 @@
 use super::files::{File, chunk};
 use crate::commands::meter::Meter;
 use md5::{Digest, Md5};
-use stator_admin_common::Size;
-use stator_import::manifest::{METADATA_BYTES_MAX, METADATA_FILES, Manifest, ManifestError};
+use stator_backup_model::import::manifest::{METADATA_BYTES_MAX, METADATA_FILES, Manifest, ManifestError};
+use stator_cluster::admin::Size;
 use stator_server::error::ServerError;
 use std::{
     collections::BTreeMap,

@@ -1,11 +1,11 @@
 //! Finds the files to import and reads their records.
 
 use super::{CompressionName, FormatName, ImportArgs, export::Export, table::Table};
-use stator_admin_common::text;
-use stator_import::{
+use stator_backup_model::import::{
     Compression, CsvOptions, Entry, FileReadError, Format, ReadStep, Reader, guess_compression, guess_format,
     manifest::METADATA_FILES,
 };
+use stator_cluster::admin::text;
 use stator_server::error::ServerError;
 use std::{
     fs,

@@ -4,7 +4,7 @@ use super::{ImportArgs, files::File, items_were, table::Table};
 use crate::commands::meter::Meter;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use std::{
     env, fs, io,
     path::{Path, PathBuf},

@@ -7,7 +7,7 @@ use crate::commands::connection::dynamodb::{DynamoDb, Refusal, Retries};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use stator_import::Entry;
+use stator_backup_model::import::Entry;
 use stator_item::json::{write_item_json, write_value_json};
 use stator_migrate::LATE_WRITE_DELAY_MAX;
 use stator_server::error::ServerError;

@@ -2,11 +2,13 @@
 //! credentials are never sent to the target.
 
 use super::failed;
-use crate::commands::connection::{REGION, dynamodb::DynamoDb};
+use crate::{
+    commands::connection::{REGION, dynamodb::DynamoDb},
+    common::target::endpoint_from_env,
+};
 use clap::Args;
 use stator_admin::KeyPair;
 use stator_catalog::Secret;
-use stator_cli_common::target::endpoint_from_env;
 use stator_http_client::{HttpClient, HttpOptions};
 use stator_migrate::{AwsConfig, Credentials, Endpoint, Error, HttpsClient, Side, Table};
 use stator_server::{error::ServerError, settings::variable, trust};

@@ -1,7 +1,7 @@
 //! The output of `stator migrate`.
 
 use crate::output;
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_migrate::{Difference, HttpsClient, Migration, Phase, Report, Status};
 use std::time::Duration;
 

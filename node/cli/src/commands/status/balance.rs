@@ -2,7 +2,7 @@
 
 use crate::output;
 use serde_json::{Value, json};
-use stator_admin_common::{Size, text};
+use stator_cluster::admin::{Size, text};
 use stator_proto::admin::{Balance, NodeBalance, PartitionChange, partition_change::Kind};
 
 /// Maximum number of splits, merges and moves in the text output.

@@ -1,8 +1,8 @@
 //! The state of the disks, as `stator status` prints it.
 
 use serde_json::{Value, json};
-use stator_admin_common::{Size, text};
 use stator_catalog::cluster::format_nodes;
+use stator_cluster::admin::{Size, text};
 use stator_item::NodeId;
 use stator_proto::admin::{NodeDisk, RepairSpace, StatusReply, repair_space::NodeLoss};
 

@@ -1,7 +1,7 @@
 //! The lines of `stator status` about encryption at rest.
 
 use serde_json::{Value, json};
-use stator_admin_common::Size;
+use stator_cluster::admin::Size;
 use stator_proto::admin::{NodeEncryption, StatusReply, node_encryption::State};
 
 /// Returns one line if all nodes agree, and otherwise one for each node. Returns none if no node encrypts anything.

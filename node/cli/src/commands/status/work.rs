@@ -1,7 +1,7 @@
 //! Unfinished background work, as `stator status` prints it.
 
 use serde_json::{Value, json};
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::admin::BackgroundWork;
 
 /// Minimum age of background work shown in the text output. Newer work is omitted, because a busy cluster always has

@@ -1,8 +1,10 @@
 //! The second validation pass over a request body. Reports violations of the model's constraints together in one error.
 //! If there are none, rejects members that are not supported yet.
 
-use super::shape::{Member, Shape, StringRule, Structure, Support};
-use super::types::truncate_to_i64;
+use super::{
+    shape::{Member, Shape, StringRule, Structure, Support},
+    types::truncate_to_i64,
+};
 use crate::Error;
 use serde_json::Number;
 use stator_item::json::{Entries, Json};

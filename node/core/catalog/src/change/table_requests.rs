@@ -1,10 +1,12 @@
 //! The validated CreateTable and UpdateTable requests that catalog changes carry.
 
-use crate::table::{
-    IndexProjection, KeyAttribute, KeySchema, OnDemandThroughput, StreamView, TableClass, Throughput, VectorSchema,
+use crate::{
+    descriptions::OnDemandLimit,
+    table::{
+        IndexProjection, KeyAttribute, KeySchema, OnDemandThroughput, StreamView, TableClass, Throughput, VectorSchema,
+    },
 };
 use serde::{Deserialize, Serialize};
-use stator_descriptions::OnDemandLimit;
 use stator_item::KeyType;
 use std::{collections::BTreeMap, sync::Arc};
 

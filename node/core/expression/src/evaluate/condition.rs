@@ -1,10 +1,11 @@
 //! Evaluates a condition against an item.
 
-use crate::evaluate::compare::{begins_with, contains, order, size};
-use crate::plan::condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType};
+use crate::{
+    evaluate::compare::{begins_with, contains, order, size},
+    plan::condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType},
+};
 use stator_item::{Item, Number, Value};
-use std::borrow::Cow;
-use std::cmp::Ordering;
+use std::{borrow::Cow, cmp::Ordering};
 
 impl Condition {
     /// Returns whether the item satisfies the condition. Pass an empty item if the item does not exist. A malformed

@@ -1,7 +1,9 @@
 //! Applies a projection to an item.
 
-use crate::plan::path::{Path, Step};
-use crate::plan::projection::Projection;
+use crate::plan::{
+    path::{Path, Step},
+    projection::Projection,
+};
 use stator_item::{Item, Value};
 
 impl Projection {

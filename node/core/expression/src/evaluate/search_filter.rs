@@ -1,7 +1,9 @@
 //! Evaluates the filter of a vector search against an item.
 
-use crate::evaluate::condition::evaluate_postfix;
-use crate::plan::search_condition::{SearchFilter, SearchTest, ValueMatcher};
+use crate::{
+    evaluate::condition::evaluate_postfix,
+    plan::search_condition::{SearchFilter, SearchTest, ValueMatcher},
+};
 use stator_item::{Item, Value};
 
 impl SearchFilter {

@@ -3,16 +3,21 @@
 //! All operands and list indexes refer to the old item, regardless of the other actions in the same update. List
 //! elements are set in index order, and an index past the end appends. Removals are applied last, highest index first.
 
-use crate::error::UpdateError;
-use crate::evaluate::projection::project_paths;
-use crate::plan::condition::ValueType;
-use crate::plan::path::{Path, Step, follow};
-use crate::plan::update::{Update, ValueStep};
-use stator_item::size::{ITEM_BYTES_MAX, value_size};
-use stator_item::value::NESTING_LEVELS_MAX;
-use stator_item::{Item, Number, NumberError, Value};
-use std::borrow::Cow;
-use std::collections::BTreeSet;
+use crate::{
+    error::UpdateError,
+    evaluate::projection::project_paths,
+    plan::{
+        condition::ValueType,
+        path::{Path, Step, follow},
+        update::{Update, ValueStep},
+    },
+};
+use stator_item::{
+    Item, Number, NumberError, Value,
+    size::{ITEM_BYTES_MAX, value_size},
+    value::NESTING_LEVELS_MAX,
+};
+use std::{borrow::Cow, collections::BTreeSet};
 
 /// The result of applying an update.
 #[derive(Clone, PartialEq, Debug)]

@@ -1,15 +1,18 @@
 //! Converts the legacy condition parameters: `Expected`, `QueryFilter`, `ScanFilter` and `KeyConditions`.
 
 use super::LegacyError;
-use crate::check::is_ordered;
-use crate::evaluate::order;
-use crate::parser::OPERATORS_MAX;
-use crate::plan::condition::{Comparator, Condition, Operand, Test};
-use crate::plan::key_condition::{KeyCondition, KeyTest};
-use crate::plan::path::Path;
+use crate::{
+    check::is_ordered,
+    evaluate::order,
+    parser::OPERATORS_MAX,
+    plan::{
+        condition::{Comparator, Condition, Operand, Test},
+        key_condition::{KeyCondition, KeyTest},
+        path::Path,
+    },
+};
 use stator_item::Value;
-use std::collections::BTreeMap;
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 /// The legacy `ComparisonOperator` parameter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,8 +1,10 @@
 //! Converts the legacy `AttributeUpdates` parameter into a parsed update expression.
 
 use super::LegacyError;
-use crate::plan::path::Path;
-use crate::plan::update::{Assignment, Update, ValueStep};
+use crate::plan::{
+    path::Path,
+    update::{Assignment, Update, ValueStep},
+};
 use stator_item::Value;
 use std::collections::BTreeMap;
 

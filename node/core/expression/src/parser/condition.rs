@@ -2,12 +2,13 @@
 
 mod predicate;
 
-use crate::check;
-use crate::error::{ExpressionError, Kind};
-use crate::parser::{ParseResult, Parser, parse_whole};
-use crate::placeholders::Placeholders;
-use crate::plan::condition::Condition;
-use crate::plan::condition_builder::ConditionBuilder;
+use crate::{
+    check,
+    error::{ExpressionError, Kind},
+    parser::{ParseResult, Parser, parse_whole},
+    placeholders::Placeholders,
+    plan::{condition::Condition, condition_builder::ConditionBuilder},
+};
 
 impl Condition {
     /// Parses and validates a ConditionExpression or FilterExpression. `kind` selects the name used in error messages.

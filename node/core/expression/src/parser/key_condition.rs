@@ -1,10 +1,14 @@
 //! Parses KeyConditionExpression, a small subset of the condition grammar, and matches it to a key schema.
 
-use crate::error::{ExpressionError, Kind};
-use crate::parser::{Parser, parse_whole};
-use crate::placeholders::Placeholders;
-use crate::plan::condition::{Comparator, Condition, ConditionStep, Operand, Test};
-use crate::plan::key_condition::{KeyCondition, KeyTest, RangeCondition, ResolvedCompound, ResolvedKeyCondition};
+use crate::{
+    error::{ExpressionError, Kind},
+    parser::{Parser, parse_whole},
+    placeholders::Placeholders,
+    plan::{
+        condition::{Comparator, Condition, ConditionStep, Operand, Test},
+        key_condition::{KeyCondition, KeyTest, RangeCondition, ResolvedCompound, ResolvedKeyCondition},
+    },
+};
 use stator_item::Value;
 
 impl KeyCondition {

@@ -1,12 +1,13 @@
 //! Parses document paths and values. Substitutes placeholders, and checks for reserved words and excessive depth.
 
-use crate::error::Problem;
-use crate::lexer::TokenKind;
-use crate::parser::{ParseResult, Parser};
-use crate::plan::path::{Path, PathTooDeep, Step};
-use crate::reserved::is_reserved;
-use stator_item::Value;
-use stator_item::size::value_size;
+use crate::{
+    error::Problem,
+    lexer::TokenKind,
+    parser::{ParseResult, Parser},
+    plan::path::{Path, PathTooDeep, Step},
+    reserved::is_reserved,
+};
+use stator_item::{Value, size::value_size};
 
 impl<'t, 'p> Parser<'t, 'p> {
     /// Parses a document path, such as `a.b[3]`.

@@ -1,10 +1,12 @@
 //! Parses ProjectionExpression, a comma-separated list of document paths.
 
-use crate::check::check_paths_disjoint;
-use crate::error::{ExpressionError, Kind};
-use crate::parser::{Parser, parse_whole};
-use crate::placeholders::Placeholders;
-use crate::plan::projection::Projection;
+use crate::{
+    check::check_paths_disjoint,
+    error::{ExpressionError, Kind},
+    parser::{Parser, parse_whole},
+    placeholders::Placeholders,
+    plan::projection::Projection,
+};
 
 impl Projection {
     /// Parses and checks a ProjectionExpression.

@@ -4,11 +4,15 @@
 //! The rules, the error messages and the order of the checks follow the Developer Guide, "SearchConditionExpression
 //! reference for vector indexes".
 
-use crate::error::{ExpressionError, Kind, Problem};
-use crate::parser::parse_whole;
-use crate::placeholders::Placeholders;
-use crate::plan::condition::{Comparator, Condition, ConditionStep, Operand, Test};
-use crate::plan::search_condition::{ResolvedSearch, SearchCondition, SearchFilter, SearchSchema};
+use crate::{
+    error::{ExpressionError, Kind, Problem},
+    parser::parse_whole,
+    placeholders::Placeholders,
+    plan::{
+        condition::{Comparator, Condition, ConditionStep, Operand, Test},
+        search_condition::{ResolvedSearch, SearchCondition, SearchFilter, SearchSchema},
+    },
+};
 use stator_item::{KeyPart, KeyType, Value};
 
 /// Maximum number of predicates in a search condition. DynamoDB does not publish its limit, so the value is Stator's

@@ -1,13 +1,17 @@
 //! Parses UpdateExpression: the sections `SET`, `REMOVE`, `ADD` and `DELETE`, each at most once, in any order.
 
-use crate::check::check_paths_disjoint;
-use crate::error::{ExpressionError, Kind, Problem};
-use crate::lexer::TokenKind;
-use crate::parser::{OPERATORS_MAX, ParseResult, Parser, parse_whole};
-use crate::placeholders::Placeholders;
-use crate::plan::condition::Comparator;
-use crate::plan::path::Path;
-use crate::plan::update::{Assignment, Update, ValueStep};
+use crate::{
+    check::check_paths_disjoint,
+    error::{ExpressionError, Kind, Problem},
+    lexer::TokenKind,
+    parser::{OPERATORS_MAX, ParseResult, Parser, parse_whole},
+    placeholders::Placeholders,
+    plan::{
+        condition::Comparator,
+        path::Path,
+        update::{Assignment, Update, ValueStep},
+    },
+};
 use stator_item::Value;
 
 /// One clause (`SET`, `REMOVE`, `ADD` or `DELETE`) of an update expression, or `None` if the parser has not seen it.

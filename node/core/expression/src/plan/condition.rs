@@ -1,7 +1,6 @@
 //! The parsed form of a ConditionExpression or FilterExpression: predicates and boolean operators in postfix order.
 
-use crate::error::Problem;
-use crate::plan::path::Path;
+use crate::{error::Problem, plan::path::Path};
 use serde::{Deserialize, Serialize};
 use stator_item::Value;
 use std::collections::BTreeSet;

@@ -1,12 +1,13 @@
 //! Estimates the memory use of parsed expressions in bytes. A node uses the estimates for admission control of commands
 //! that other nodes forward to it.
 
-use crate::plan::condition::{Condition, Operand, Test};
-use crate::plan::path::{Path, Step};
-use crate::plan::projection::Projection;
-use crate::plan::update::{Update, ValueStep};
-use stator_item::Value;
-use stator_item::size::heap_bytes;
+use crate::plan::{
+    condition::{Condition, Operand, Test},
+    path::{Path, Step},
+    projection::Projection,
+    update::{Update, ValueStep},
+};
+use stator_item::{Value, size::heap_bytes};
 
 /// Estimated overhead of one operand or step: its slot in a possibly half-empty vector, plus a minimal heap allocation.
 const OPERAND_BYTES: usize = 128;

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use stator_item::{Item, Value};
-use std::borrow::Cow;
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 /// Maximum number of elements in a document path, including the top-level attribute name.
 pub const PATH_DEPTH_MAX: usize = 32;

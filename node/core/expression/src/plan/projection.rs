@@ -1,7 +1,9 @@
 //! The parsed form of a ProjectionExpression.
 
-use crate::error::{ExpressionError, Kind};
-use crate::plan::path::Path;
+use crate::{
+    error::{ExpressionError, Kind},
+    plan::path::Path,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,9 @@
 //! The parsed form of an UpdateExpression. The right-hand sides of assignments are in postfix order.
 
-use crate::error::{ExpressionError, Kind, Problem};
-use crate::plan::path::Path;
+use crate::{
+    error::{ExpressionError, Kind, Problem},
+    plan::path::Path,
+};
 use serde::{Deserialize, Serialize};
 use stator_item::Value;
 use std::collections::BTreeSet;

@@ -2,8 +2,7 @@
 //! messages.
 
 use super::{item, json};
-use crate::legacy::*;
-use crate::{ExpressionError, KeyTest, UpdateError};
+use crate::{ExpressionError, KeyTest, UpdateError, legacy::*};
 use stator_item::{Item, Value};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,10 @@
 //! malformed.
 
 use super::{item, with_placeholders};
-use crate::plan::search_condition::{SearchTest, ValueMatcher};
-use crate::*;
+use crate::{
+    plan::search_condition::{SearchTest, ValueMatcher},
+    *,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use stator_item::{KeyType, Value};
 use std::fmt::Debug;

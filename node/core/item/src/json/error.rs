@@ -1,7 +1,6 @@
 //! Errors for invalid attribute values, with DynamoDB's messages.
 
-use crate::number::NumberError;
-use crate::value::NameError;
+use crate::{number::NumberError, value::NameError};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 

@@ -1,14 +1,16 @@
 //! Converts DynamoDB JSON into attribute values.
 
-use super::ValueError;
-use super::tree::{Entries, Json};
-use crate::number::{Number, NumberError};
-use crate::value::{Item, NESTING_LEVELS_MAX, Value, check_name};
-use base64::engine::general_purpose::STANDARD;
-use base64::{DecodeError, Engine};
+use super::{
+    ValueError,
+    tree::{Entries, Json},
+};
+use crate::{
+    number::{Number, NumberError},
+    value::{Item, NESTING_LEVELS_MAX, Value, check_name},
+};
+use base64::{DecodeError, Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use std::collections::BTreeSet;
-use std::convert::identity;
+use std::{collections::BTreeSet, convert::identity};
 
 /// Converts JSON into an attribute value. Unknown JSON fields are ignored, and null fields count as absent.
 pub fn value_from_json(json: &Json<'_>) -> Result<Value, ValueError> {

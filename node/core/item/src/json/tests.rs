@@ -1,6 +1,8 @@
 use super::*;
-use crate::arbitrary;
-use crate::value::{Item, NameError, Value};
+use crate::{
+    arbitrary,
+    value::{Item, NameError, Value},
+};
 use proptest::prelude::*;
 
 fn read(json: &str) -> Result<Value, ValueError> {

@@ -1,9 +1,10 @@
 //! Appends JSON strings and base64 strings to a byte buffer.
 
-use crate::plain::is_plain;
-use crate::row::{RowError, view::utf8};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use crate::{
+    plain::is_plain,
+    row::{RowError, view::utf8},
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
 
 /// Chunk size for scanning a string that may need escaping. Chunks with nothing to escape are copied in bulk.
 const CHUNK_BYTES: usize = 64;

@@ -2,8 +2,7 @@
 
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Number;
-use std::borrow::Cow;
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 /// A JSON value. Strings without escape sequences borrow from the input.
 #[derive(Clone, PartialEq, Debug)]

@@ -2,8 +2,10 @@
 //! output.
 
 use super::text::{Text, write_base64, write_text, write_text_between};
-use crate::number::Number;
-use crate::value::{Item, Value};
+use crate::{
+    number::Number,
+    value::{Item, Value},
+};
 
 /// Appends an item to `out` as a DynamoDB JSON object, with the attributes sorted by name.
 pub fn write_item_json(item: &Item, out: &mut Vec<u8>) {

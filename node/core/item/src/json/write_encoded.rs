@@ -1,10 +1,15 @@
 //! Writes an encoded item as DynamoDB JSON without decoding it into values first. This is the hot path of reads.
 
-use super::text::{Text, write_base64, write_text};
-use super::write::{BS, Comma, NS, SS, write_b, write_bool, write_n, write_name, write_null, write_number, write_s};
-use crate::row::decode::one_level_less;
-use crate::row::view::{Attributes, Elements, Reader, View, utf8};
-use crate::row::{DECODED_LEVELS_MAX, RowError, decode_item};
+use super::{
+    text::{Text, write_base64, write_text},
+    write::{BS, Comma, NS, SS, write_b, write_bool, write_n, write_name, write_null, write_number, write_s},
+};
+use crate::row::{
+    DECODED_LEVELS_MAX, RowError,
+    decode::one_level_less,
+    decode_item,
+    view::{Attributes, Elements, Reader, View, utf8},
+};
 
 /// Appends an encoded item as DynamoDB JSON, with the same output as `write_item_json` for the decoded item. On an
 /// error, `out` is restored to its original length.

@@ -1,6 +1,8 @@
 use super::*;
-use crate::arbitrary;
-use crate::id::{IndexNumber, TableId};
+use crate::{
+    arbitrary,
+    id::{IndexNumber, TableId},
+};
 use proptest::prelude::*;
 
 const TABLE: TableId = TableId(7);

@@ -1,8 +1,7 @@
 //! Parses the decimal syntax that DynamoDB accepts, and formats numbers in the normal form that DynamoDB returns.
 
 use super::{DIGITS_MAX, Number, NumberError};
-use std::fmt;
-use std::str::FromStr;
+use std::{fmt, str::FromStr};
 
 /// Parsed exponents are clamped to this value. No input has that many digits, so a nonzero number with a larger
 /// exponent is out of range either way.

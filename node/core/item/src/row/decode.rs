@@ -1,7 +1,9 @@
 //! Decodes items from the row encoding.
 
-use super::view::{Attributes, Elements, Reader, View, tagged_string, utf8};
-use super::{DECODED_LEVELS_MAX, Damage, RowError};
+use super::{
+    DECODED_LEVELS_MAX, Damage, RowError,
+    view::{Attributes, Elements, Reader, View, tagged_string, utf8},
+};
 use crate::value::{Item, Value};
 use bytes::Bytes;
 use std::collections::BTreeSet;

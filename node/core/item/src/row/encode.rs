@@ -8,9 +8,11 @@
 //! Counts and lengths are varints (base 128, least significant group first).
 
 use super::view::tag;
-use crate::plain::is_plain;
-use crate::size::value_size;
-use crate::value::{Item, Value};
+use crate::{
+    plain::is_plain,
+    size::value_size,
+    value::{Item, Value},
+};
 
 /// Bytes that an attribute needs besides its name and its value's payload: two lengths and a type tag.
 const ATTRIBUTE_OVERHEAD_BYTES: usize = 7;

@@ -4,12 +4,16 @@
 //! one empty string counts as one byte in a list, but allocates a B-tree node. Requests and stored items therefore keep
 //! their collections encoded, and code that looks inside one decodes a single level. See `docs/design/memory.md`.
 
-use super::decode::build_value;
-use super::encode::write_value;
-use super::view::{Attributes, Reader, View, tag, utf8};
-use super::{DECODED_LEVELS_MAX, Damage, RowError};
-use crate::size::view_size;
-use crate::value::{Item, Value};
+use super::{
+    DECODED_LEVELS_MAX, Damage, RowError,
+    decode::build_value,
+    encode::write_value,
+    view::{Attributes, Reader, View, tag, utf8},
+};
+use crate::{
+    size::view_size,
+    value::{Item, Value},
+};
 use bytes::Bytes;
 use std::fmt;
 
@@ -243,10 +247,12 @@ impl fmt::Debug for EncodedValue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::arbitrary;
-    use crate::json::write_value_json;
-    use crate::row::{decode_item, item_encoding};
-    use crate::size::value_size;
+    use crate::{
+        arbitrary,
+        json::write_value_json,
+        row::{decode_item, item_encoding},
+        size::value_size,
+    };
     use proptest::prelude::*;
 
     fn json(value: &Value) -> Vec<u8> {

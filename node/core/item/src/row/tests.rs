@@ -1,7 +1,9 @@
 use super::*;
-use crate::arbitrary;
-use crate::json::{write_item_json, write_row_item_json};
-use crate::size::{item_size, item_size_encoded};
+use crate::{
+    arbitrary,
+    json::{write_item_json, write_row_item_json},
+    size::{item_size, item_size_encoded},
+};
 use proptest::prelude::*;
 
 const HEADER: RowHeader = RowHeader { written: Timestamp { wall_ms: 0x0102, counter: 3, node: 4 }, origin: 5 };

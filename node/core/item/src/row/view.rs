@@ -3,8 +3,7 @@
 //! The item decoder, the JSON writer and the size counter all use this module, so they agree on which input is corrupt.
 
 use super::{Damage, RowError};
-use crate::number::Number;
-use crate::plain::is_plain;
+use crate::{number::Number, plain::is_plain};
 
 /// Type tags, the first byte of each encoded value. Tags are persisted, so changing one requires new versions of every
 /// format that contains items: rows, change records and the records of `stator-partition`.

@@ -1,7 +1,5 @@
 use super::*;
-use crate::json::Json;
-use crate::key::KeyPart;
-use crate::row::item_encoding;
+use crate::{json::Json, key::KeyPart, row::item_encoding};
 
 /// The expected sizes are computed by hand from the Developer Guide's rules. A property test in `row` checks that
 /// encoded items give the same sizes.

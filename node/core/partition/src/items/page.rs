@@ -5,11 +5,11 @@ mod tests;
 
 use crate::{
     command::{Answer, Read},
+    scan::{OwnedRange, read_page},
     state::{Progress, ReadState},
 };
 use stator_commands::{Reply, items::Page};
 use stator_rows::ReadRows;
-use stator_scan::{OwnedRange, read_page};
 
 impl From<&Progress> for OwnedRange {
     fn from(progress: &Progress) -> OwnedRange {

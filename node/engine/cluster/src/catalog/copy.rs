@@ -4,8 +4,10 @@
 use super::updates::Snapshots;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use stator_catalog::Catalog;
-use stator_catalog_sync::{ChangeRing, Version};
+use stator_catalog::{
+    Catalog,
+    sync::{ChangeRing, Version},
+};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},

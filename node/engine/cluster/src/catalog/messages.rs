@@ -13,8 +13,10 @@ use stator_capacity::{
     insights::Contributor,
     throttle::{CapacityGrant, Pool},
 };
-use stator_catalog::{CatalogRefusal, Change, Member, NodeInfo, Outcome};
-use stator_catalog_sync::{Changes, Piece, Version};
+use stator_catalog::{
+    CatalogRefusal, Change, Member, NodeInfo, Outcome,
+    sync::{Changes, Piece, Version},
+};
 use stator_format::{Record, first_version};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_replica::ConsumedHalfUnits;

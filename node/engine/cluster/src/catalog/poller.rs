@@ -7,8 +7,10 @@ use super::{
     watcher::REQUEST_TIMEOUT,
 };
 use crate::metrics::Metrics;
-use stator_catalog::Catalog;
-use stator_catalog_sync::{Changes, Download, Piece, SyncError, Version, digest};
+use stator_catalog::{
+    Catalog,
+    sync::{Changes, Download, Piece, SyncError, Version, digest},
+};
 use stator_environment::Service;
 use stator_item::{NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};

@@ -6,8 +6,10 @@ use super::copy::CatalogCopy;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, CatalogRefusal, Outcome, decode_change};
-use stator_catalog_sync::{ChangeRing, SNAPSHOT_BYTES_MAX};
+use stator_catalog::{
+    Catalog, CatalogRefusal, Outcome, decode_change,
+    sync::{ChangeRing, SNAPSHOT_BYTES_MAX},
+};
 use stator_consensus::{Applied, Committed, Digest, Group, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, WriteBatch};
 use stator_format::{FormatError, Record, first_version};

@@ -1,8 +1,10 @@
 //! Answers other nodes' long polls for the catalog with changes or snapshots.
 
 use super::{client::CatalogClient, messages::Answer, watcher::LONG_POLL_TIMEOUT};
-use stator_catalog::Catalog;
-use stator_catalog_sync::{Changes, Snapshot, Version};
+use stator_catalog::{
+    Catalog,
+    sync::{Changes, Snapshot, Version},
+};
 use stator_environment::Environment;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -34,7 +36,7 @@ pub(crate) async fn answer_with_changes(client: &CatalogClient, since: Version, 
         return snapshot_answer(client, since.revision).await;
     };
     let digest = match with_digest {
-        true => encode_with(&client.environment, &catalog, stator_catalog_sync::digest).await,
+        true => encode_with(&client.environment, &catalog, stator_catalog::sync::digest).await,
         false => None,
     };
     Answer::CatalogChanges(Changes { entries, version: Version::of(&catalog), digest })

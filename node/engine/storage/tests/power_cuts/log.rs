@@ -9,7 +9,11 @@ use stator_encryption::{DataKeys, Encryption, Key, KeyFile};
 use stator_environment::{DoneCallback, RaftLog};
 use stator_item::ReplicaId;
 use stator_storage::{DataDirectory, Durability, FileLog, LogMetrics, Settings, read_key_file, save_key_file};
-use std::{collections::BTreeMap, path::Path, sync::Arc, sync::mpsc::channel};
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Arc, mpsc::channel},
+};
 
 const SEGMENT_BYTES: usize = 4 << 10;
 const QUIET: ReplicaId = ReplicaId(9);

@@ -1,7 +1,12 @@
 //! Records a process's file operations with `strace`, which sees the system calls of both Rust and RocksDB, and needs
 //! neither hooks in production code nor privileges.
 
-use std::{collections::BTreeMap, fs, path::Path, path::PathBuf, process::Command};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 /// The system calls for `strace` to record. A leading `?` marks calls that do not exist on every architecture.
 const TRACED: &str = "trace=?open,openat,write,pwrite64,ftruncate,fallocate,fsync,fdatasync,\

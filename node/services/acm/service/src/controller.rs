@@ -6,9 +6,9 @@
 use crate::{
     metrics,
     order::{Attempt, Failure},
+    state::{Certificate, Certificates},
 };
 use prometheus_client::registry::Registry;
-use stator_acm_state::{Certificate, Certificates};
 use stator_cluster::{ChangeError, Node};
 use stator_oidc::LoadTls;
 use std::{

@@ -3,11 +3,13 @@
 //! Source of the actions: Service Authorization Reference, "Actions, resources, and condition keys for AWS Certificate
 //! Manager".
 
-use crate::x509;
+use crate::{
+    api::{self as api, generated::*, invalid},
+    state::{Certificate, CertificateChange, CertificateRefusal, Certificates, Issued},
+    x509,
+};
 use http::{Response, request::Parts};
 use serde_json::Value;
-use stator_acm_api::{self as api, generated::*, invalid};
-use stator_acm_state::{Certificate, CertificateChange, CertificateRefusal, Certificates, Issued};
 use stator_aws::{
     Error, ErrorResponse,
     arn::{Owner, hashed_uuid},

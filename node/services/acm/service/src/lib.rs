@@ -3,11 +3,13 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod api;
 mod client;
 mod controller;
 pub mod handler;
 mod metrics;
 mod order;
+pub mod state;
 pub mod status;
 mod x509;
 

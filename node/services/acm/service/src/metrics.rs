@@ -1,12 +1,12 @@
 //! Metrics of certificates. Every node reads them from its catalog on each scrape.
 
+use crate::state::{Certificate, Certificates};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
     registry::Registry,
 };
-use stator_acm_state::{Certificate, Certificates};
 use stator_cluster::Node;
 use std::{
     fmt,

@@ -1,15 +1,17 @@
 //! One attempt to obtain a certificate with http-01 challenges (RFC 8555, sections 7.4 and 8.3).
 
-use crate::{AcmeSettings, client::AcmeClient, x509};
+use crate::{
+    AcmeSettings,
+    client::AcmeClient,
+    state::{Certificate, CertificateChange, CertificateRefusal, Certificates, Issued, Order as StoredOrder},
+    x509,
+};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, Key, NewOrder, Order, OrderStatus,
     Problem, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use stator_acm_state::{
-    Certificate, CertificateChange, CertificateRefusal, Certificates, Issued, Order as StoredOrder,
-};
 use stator_catalog::Secret;
 use stator_cluster::{ChangeError, Node};
 use std::{

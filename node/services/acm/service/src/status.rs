@@ -1,6 +1,6 @@
 //! The lines about certificates in `stator status`.
 
-use stator_acm_state::{Certificate, Certificates, Status, domains_using};
+use crate::state::{Certificate, Certificates, Status, domains_using};
 use stator_catalog::Catalog;
 
 /// Returns the problems of the certificates that custom domains use.

@@ -1,8 +1,8 @@
 //! Parses and checks certificates and their keys. No error message quotes its input.
 
+use crate::state::{Certificate, Issued};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
-use stator_acm_state::{Certificate, Issued};
 use stator_catalog::Secret;
 use x509_parser::{
     certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, public_key::PublicKey,
@@ -98,7 +98,7 @@ fn dns_names(leaf: &X509Certificate<'_>) -> Vec<String> {
     if names.is_empty() {
         names.extend(common);
     }
-    names.retain(|name| stator_acm_api::is_domain_name(name));
+    names.retain(|name| crate::api::is_domain_name(name));
     names
 }
 

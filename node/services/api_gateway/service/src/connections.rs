@@ -10,6 +10,7 @@ mod liveness;
 pub(crate) use api::{BODY_BYTES_MAX, MANAGE_CONNECTIONS, ManagementRequest, error_response};
 pub(crate) use disconnects::Disconnect;
 
+use crate::listener::websocket::{Close, SendError, Sender};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -17,14 +18,11 @@ use prometheus_client::{
     registry::Registry,
 };
 use serde::{Deserialize, Serialize};
-use stator_api_gateway_listener::websocket::{Close, SendError, Sender};
-use stator_api_gateway_protocol::websocket::ConnectionInfo;
-use stator_api_gateway_state::Apis;
-use stator_cluster::Node;
+use stator_api_gateway_model::{protocol::websocket::ConnectionInfo, state::Apis};
+use stator_cluster::{Node, system_tables::SystemItems};
 use stator_environment::{BoxFuture, Handler, Network, Service};
 use stator_item::NodeId;
 use stator_lambda_service::Functions;
-use stator_system_tables::SystemItems;
 use std::{
     collections::BTreeMap,
     sync::{

@@ -12,7 +12,7 @@ pub use inspector::Inspector;
 use http::{HeaderValue, Response, request};
 use operation::{Input, Operation};
 use serde_json::Value;
-use stator_api_gateway_v1_api::generated::{CONTENT_TYPE, SIGNING_NAME};
+use stator_api_gateway_model::v1::generated::{CONTENT_TYPE, SIGNING_NAME};
 use stator_aws::{Error, ErrorResponse, rest::RouteMatch};
 use stator_cluster::PartitionClient;
 use stator_gateway::{

@@ -12,7 +12,7 @@ pub const NODES: [u64; 3] = [1, 2, 3];
 
 /// Runs `test` for each seed.
 pub fn for_each_seed(test: impl AsyncFn(Arc<SeededRandom>)) {
-    stator_api_gateway_state::register();
+    stator_api_gateway_model::state::register();
     let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(1_u64);
     let first = variable("STATOR_SEED");
     for seed in first..first + variable("STATOR_SEEDS") {

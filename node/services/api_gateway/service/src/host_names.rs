@@ -1,8 +1,8 @@
 //! Lists the host names that the data plane serves.
 
-use stator_api_gateway_state::Apis;
+use stator_api_gateway_model::state::Apis;
 use stator_catalog::Catalog;
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 
 /// Returns the custom domains, which may be wildcards, and the names of all APIs and function URLs under both `domain`
 /// and AWS's domains. The order is stable.

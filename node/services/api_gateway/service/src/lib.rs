@@ -6,6 +6,7 @@ pub mod control;
 mod faults;
 mod host_names;
 pub mod limits;
+pub mod listener;
 mod serve;
 
 pub use connections::Connections;

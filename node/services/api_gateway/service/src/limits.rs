@@ -18,10 +18,11 @@ use futures::{StreamExt, stream};
 use lease::Leases;
 use prometheus_client::registry::Registry;
 use quota::QuotaState;
-use stator_api_gateway_protocol::GatewayError;
-use stator_api_gateway_state::{ApiKey, Apis, PlanStage, Route, Stage, Throttle, UsagePlan};
-use stator_cluster::Node;
-use stator_system_tables::SystemItems;
+use stator_api_gateway_model::{
+    protocol::GatewayError,
+    state::{ApiKey, Apis, PlanStage, Route, Stage, Throttle, UsagePlan},
+};
+use stator_cluster::{Node, system_tables::SystemItems};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use store::{ItemId, Store};
 use throttle::ThrottleState;

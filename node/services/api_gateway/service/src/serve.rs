@@ -21,7 +21,14 @@ pub use certificates::DomainCertificates;
 pub(crate) use function::authorized_target;
 pub use redirect::HttpsRedirect;
 
-use crate::{Connections, limits::Limits};
+use crate::{
+    Connections,
+    limits::Limits,
+    listener::{
+        self as listener, Body, BodyError, Budget, Handler, Upstream,
+        websocket::{Handshake, SocketLimits},
+    },
+};
 use authorization::Authorizers;
 use bytes::Bytes;
 use cache::Cache;
@@ -32,11 +39,9 @@ use http::{Response, request::Parts};
 use metrics::Metrics;
 use prometheus_client::registry::Registry;
 use sha2::{Digest, Sha256};
-use stator_api_gateway_listener::{
-    self as listener, Body, BodyError, Budget, Handler, Upstream,
-    websocket::{Handshake, SocketLimits},
+use stator_api_gateway_model::protocol::{
+    EndpointKind, GatewayError, Request, RequestMetadata, response::add_request_id,
 };
-use stator_api_gateway_protocol::{EndpointKind, GatewayError, Request, RequestMetadata, response::add_request_id};
 use stator_cluster::Node;
 use stator_environment::{Environment, Tasks};
 use stator_gateway::{Gateway, PublicEndpoint, PublicService, RoleClient};

@@ -2,11 +2,11 @@
 //!
 //! Source: Service Authorization Reference, "Actions, resources, and condition keys for AWS Application Auto Scaling".
 
-use stator_auto_scaling_api::{Operation, dimension, generated::SIGNING_NAME, target_arn, target_number};
+use crate::api::{Operation, dimension, generated::SIGNING_NAME, target_arn, target_number};
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, Change, ScalingChange};
 use stator_cluster::Deadline;
-use stator_dynamodb_api::{ApiError, Operation as DynamoDbOperation};
+use stator_dynamodb_model::api::{ApiError, Operation as DynamoDbOperation};
 use stator_dynamodb_service::handler::Rights;
 use stator_gateway::{ANY_RESOURCE, Action, Call, Keys, Resource, find_tag};
 

@@ -1,14 +1,16 @@
 //! The Application Auto Scaling API, which reads and changes scalable targets and scaling policies in the catalog. The
 //! catalog leader does the scaling.
 
-use crate::authorization;
+use crate::{
+    api::{
+        DescribeReplicaAutoScaling, Operation, Plan, UpdateReplicaAutoScaling, catalog_error, generated::SIGNING_NAME,
+    },
+    authorization,
+};
 use http::{Response, request};
 use serde_json::Value;
-use stator_auto_scaling_api::{
-    DescribeReplicaAutoScaling, Operation, Plan, UpdateReplicaAutoScaling, catalog_error, generated::SIGNING_NAME,
-};
 use stator_aws::{Error, memory};
-use stator_dynamodb_api::{ApiError, Operation as DynamoDbOperation};
+use stator_dynamodb_model::api::{ApiError, Operation as DynamoDbOperation};
 use stator_dynamodb_service::handler::{Extension, OperationHandler, Rights};
 use stator_environment::BoxFuture;
 use stator_gateway::{

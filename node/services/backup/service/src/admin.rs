@@ -8,13 +8,15 @@ pub mod tables;
 
 use crate::{Archive, ArchiveError, resizes::ask_routed};
 use futures::{StreamExt, stream};
-use stator_admin_common::{RpcResult, change_catalog, change_error_status, newest_catalog, text};
-use stator_backup_api::BackupError;
+use stator_backup_model::api::BackupError;
 use stator_catalog::{
     Catalog, JobId, TableDescription,
     archive::{ArchiveChange, ArchiveRefusal, BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, DAY_MS},
 };
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    admin::{RpcResult, change_catalog, change_error_status, newest_catalog, text},
+};
 use stator_commands::archive::{BaseSnapshotProgress, DescribeArchive};
 use stator_environment::BoxFuture;
 use stator_proto::backups::{

@@ -10,7 +10,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use stator_archive::{Folder, Keyring, TemporaryFiles};
+use stator_backup_model::archive::{Folder, Keyring, TemporaryFiles};
 use stator_catalog::{
     Catalog, Outcome,
     archive::{ArchiveChange, ChainChange, ChainId, PointInTime},

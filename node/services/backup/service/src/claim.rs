@@ -6,7 +6,7 @@
 
 use crate::{Archive, ArchiveError};
 use serde::{Deserialize, Serialize};
-use stator_archive::{
+use stator_backup_model::archive::{
     FileError, Folder,
     layout::{CLAIM, PROBE},
 };

@@ -16,7 +16,7 @@ pub(crate) use files::{latest_generation, update_base};
 use crate::{ArchiveError, ItemReader, RestorePoint, Settings, Store, reader::fetch_segments};
 use bytes::Bytes;
 use futures::{TryStreamExt, future::try_join_all};
-use stator_archive::{
+use stator_backup_model::archive::{
     File, Folder, Manifest, PartitionFiles, PartitionRange, Row, Segment, TableSizes, decode_changes, encode_rows,
 };
 use stator_changelog::SequenceNumber;

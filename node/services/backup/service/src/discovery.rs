@@ -1,7 +1,7 @@
 //! Finds the restorable backups and times from the archive's files alone, for disaster recovery without a cluster.
 
 use crate::{ArchiveError, Store};
-use stator_archive::{
+use stator_backup_model::archive::{
     Coverage, FileError, Folder, Manifest,
     layout::{MANIFESTS, is_base_manifest},
 };

@@ -1,7 +1,7 @@
 //! The errors of archive operations.
 
 use crate::ChainSpan;
-use stator_archive::FileError;
+use stator_backup_model::archive::FileError;
 use stator_cluster::ChangeError;
 use stator_commands::Refusal;
 use stator_environment::ObjectError;

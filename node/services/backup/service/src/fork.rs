@@ -16,7 +16,7 @@ use crate::{
     resizes::{ask_routed, has_other_end, log_end, unfinished_logs},
 };
 use futures::future::{try_join, try_join_all};
-use stator_archive::{Folder, ItemChange, LogEnd, Segment, layout::is_base_manifest};
+use stator_backup_model::archive::{Folder, ItemChange, LogEnd, Segment, layout::is_base_manifest};
 use stator_catalog::{
     Catalog,
     archive::{BackupState, Chain, ChainChange, ChainId, Inventory, RECOVERED},

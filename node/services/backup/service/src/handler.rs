@@ -7,11 +7,10 @@ mod exports;
 mod imports;
 
 use crate::{Archive, ArchiveError};
-use stator_backup_api::{BackupError, ContinuousBackups};
-use stator_catalog::CatalogRefusal;
-use stator_catalog::{Change, Outcome};
+use stator_backup_model::api::{BackupError, ContinuousBackups};
+use stator_catalog::{CatalogRefusal, Change, Outcome};
 use stator_cluster::ChangeError;
-use stator_dynamodb_api::{ApiError, Operation, operation::TableReference};
+use stator_dynamodb_model::api::{ApiError, Operation, operation::TableReference};
 use stator_dynamodb_service::handler::{Extension, OperationHandler};
 use stator_environment::BoxFuture;
 use stator_gateway::{ANY_RESOURCE, Action};
@@ -75,7 +74,7 @@ fn authorize_on(handler: &OperationHandler<'_>, arn: &str) -> Result<(), ApiErro
 
 /// Applies a catalog change of an export, import or bulk operation.
 async fn change_catalog(handler: &OperationHandler<'_>, change: Change) -> Result<Outcome, ApiError> {
-    handler.gateway.change_catalog(change, handler.deadline, stator_backup_api::catalog_error).await
+    handler.gateway.change_catalog(change, handler.deadline, stator_backup_model::api::catalog_error).await
 }
 
 /// Converts an archive error into the error for the client. `backup_arn` is empty unless the request refers to a
@@ -86,9 +85,9 @@ fn refusal(service: &BackupOperations, error: ArchiveError, backup_arn: &str) ->
     }
     match error {
         ArchiveError::Catalog(ChangeError::Refused(CatalogRefusal::Archive(refusal))) => {
-            stator_backup_api::archive_error(refusal, backup_arn)
+            stator_backup_model::api::archive_error(refusal, backup_arn)
         }
-        ArchiveError::Catalog(ChangeError::Refused(refusal)) => stator_backup_api::catalog_error(refusal),
+        ArchiveError::Catalog(ChangeError::Refused(refusal)) => stator_backup_model::api::catalog_error(refusal),
         // The catalog change may still be applied, so return an error that tells the client that the outcome is
         // unknown.
         ArchiveError::Catalog(ChangeError::DeadlinePassed) => ApiError::internal(),

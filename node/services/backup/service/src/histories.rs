@@ -4,7 +4,7 @@
 //! The files do not record which history the operator kept, so a restore that could refer to either is rejected.
 
 use crate::{Archive, ArchiveError, Restorable, Store};
-use stator_archive::layout::MANIFESTS;
+use stator_backup_model::archive::layout::MANIFESTS;
 use stator_catalog::archive::{Chain, ChainId};
 use stator_item::TableId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 
 use crate::{Archive, ErrorLog, consumer::Archiver, controllers};
 use prometheus_client::registry::Registry;
-use stator_backup_state::BackupCatalog;
+use stator_backup_model::state::BackupCatalog;
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{BackupState, ChainId, ChainState, RestoreSource},

@@ -2,7 +2,7 @@
 
 use crate::{Archive, resizes::partition_count};
 use futures::future::join_all;
-use stator_archive::{Manifest, TableSizes};
+use stator_backup_model::archive::{Manifest, TableSizes};
 use stator_catalog::{
     TableDescription,
     loading::{Layout, SharedFiles},

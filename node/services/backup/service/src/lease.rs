@@ -11,7 +11,7 @@ use crate::{Archive, ArchiveError, rollback::RollbackCheck};
 use bytes::Bytes;
 use futures::future::join;
 use serde::{Deserialize, Serialize};
-use stator_archive::layout::LEASE;
+use stator_backup_model::archive::layout::LEASE;
 use stator_catalog::{Catalog, archive::ArchiveChange};
 use stator_environment::ObjectError;
 use stator_item::NodeId;

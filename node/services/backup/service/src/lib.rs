@@ -4,8 +4,8 @@
 //! its cluster's store: it checks that the store is the right one, fixes consistent points in time for tables, and
 //! starts backups and restores. A [`Loader`] writes items into a new table.
 //!
-//! The file formats are in `stator_archive`. The `consumer` uploads the files, and the `controllers` drive backups,
-//! restores, exports and imports to completion.
+//! The file formats are in `stator_backup_model::archive`. The `consumer` uploads the files, and the `controllers`
+//! drive backups, restores, exports and imports to completion.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 

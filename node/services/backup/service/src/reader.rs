@@ -8,7 +8,7 @@ pub(crate) use changes::fetch_segments;
 use crate::{ArchiveError, Settings, Store, store::ChainKey};
 use bytes::Bytes;
 use changes::SortedChanges;
-use stator_archive::{FoldMode, ItemChange, Manifest, PartitionFiles, Row, decode_rows};
+use stator_backup_model::archive::{FoldMode, ItemChange, Manifest, PartitionFiles, Row, decode_rows};
 use stator_mutants::{Mutant, is};
 use std::{
     collections::{BTreeMap, VecDeque},

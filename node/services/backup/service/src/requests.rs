@@ -6,7 +6,7 @@ use crate::{
     layout::{layout_of, measure, restored_layout, shared_files},
     resizes::{ask_retired, ask_routed},
 };
-use stator_archive::{Folder, TableSizes};
+use stator_backup_model::archive::{Folder, TableSizes};
 use stator_catalog::{
     Catalog, CatalogRefusal, Outcome, TableDescription, TableSpec,
     archive::{
@@ -191,7 +191,8 @@ async fn stored_ms(archive: &Archive, table: TableId, now_ms: u64) -> Result<u64
 }
 
 fn is_outside(started: &Result<StartedRestore, ArchiveError>) -> bool {
-    use {ArchiveRefusal::OutsideOfWindow, ChangeError::Refused};
+    use ArchiveRefusal::OutsideOfWindow;
+    use ChangeError::Refused;
     matches!(started, Err(ArchiveError::Catalog(Refused(CatalogRefusal::Archive(OutsideOfWindow)))))
 }
 

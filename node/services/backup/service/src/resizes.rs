@@ -2,7 +2,7 @@
 
 use crate::{Archive, ArchiveError, Store, compaction::update_base, fork::mark_fork};
 use futures::future::{join_all, try_join, try_join_all};
-use stator_archive::{Coverage, Folder, LogEnd, Manifest, PartitionRange};
+use stator_backup_model::archive::{Coverage, Folder, LogEnd, Manifest, PartitionRange};
 use stator_catalog::{Catalog, PartitionDescription, archive::Chain, resize::Resizes};
 use stator_commands::{
     Ask, Refusal,

@@ -9,7 +9,7 @@ use crate::{
     compaction::latest_generation,
     resizes::{ask_routed, unfinished_logs},
 };
-use stator_archive::{Folder, select_segments};
+use stator_backup_model::archive::{Folder, select_segments};
 use stator_catalog::{
     JobId, PartitionDescription,
     archive::{BackupState, Chain, ChainChange, ChainId},

@@ -7,7 +7,7 @@
 //! back to it: see [`ClockChange::Advance`].
 
 use crate::{Archive, ArchiveError, Store, resizes::ask_routed};
-use stator_archive::Folder;
+use stator_backup_model::archive::Folder;
 use stator_catalog::{
     archive::{ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_started_by, is_new_skew},
     resize::Resizes,

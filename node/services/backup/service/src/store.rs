@@ -3,7 +3,7 @@
 
 use crate::{ArchiveError, RestorePoint, compaction::update_base, metrics::Metrics};
 use bytes::Bytes;
-use stator_archive::{
+use stator_backup_model::archive::{
     DataKey, File, FileError, Folder, ItemChange, Keyring, Manifest, NONCE_BYTES, SealedFile, Segment, TemporaryFiles,
     decode_changes, decode_rows, memory_files,
 };

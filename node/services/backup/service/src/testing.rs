@@ -2,7 +2,7 @@
 
 use crate::{ItemReader, Settings, Store};
 use bytes::Bytes;
-use stator_archive::{
+use stator_backup_model::archive::{
     File, Folder, ItemChange, Keyring, LogEnd, Manifest, PartitionFiles, PartitionRange, Row, encode_changes,
     encode_rows,
 };
@@ -71,7 +71,7 @@ impl Partition {
 }
 
 async fn store_layouts(store: &Store, first_period: usize, layouts: [Vec<u64>; 6]) -> Manifest {
-    let template = Manifest::decode(include_bytes!("../../archive/src/lineage/manifest-1.json")).unwrap();
+    let template = Manifest::decode(include_bytes!("../../model/src/archive/lineage/manifest-1.json")).unwrap();
     let (chain, from_ms) = (ChainId(first_period as u64), first_period as u64 * PERIOD_MS);
     let mut manifest = Manifest { chain, key: None, from_ms, parts: Vec::new(), ..template };
     let (folder, mut last_id) = (manifest.folder(), 0);

@@ -1,6 +1,13 @@
 //! The handler of CloudFront's API, on the API port. An operation is a pure function of the leader's catalog. Its
 //! change is committed if the section's revision is still the same, and otherwise the operation runs again.
 
+use crate::{
+    api::{
+        self as api, Answer, Authorizer, Completion, Context, FunctionTest, Operation,
+        generated::{CONTENT_TYPE, SIGNING_NAME, errors},
+    },
+    functions::{CPU_TIME_MAX, Engine, RunError},
+};
 use http::{HeaderValue, Response, header, request::Parts};
 use serde_json::{Value, json};
 use stator_aws::{
@@ -10,12 +17,7 @@ use stator_aws::{
     tags::{TagChange, Tags},
 };
 use stator_catalog::Catalog;
-use stator_cloudfront_api::{
-    self as api, Answer, Authorizer, Completion, Context, FunctionTest, Operation,
-    generated::{CONTENT_TYPE, SIGNING_NAME, errors},
-};
-use stator_cloudfront_functions::{CPU_TIME_MAX, Engine, RunError};
-use stator_cloudfront_state::Distributions;
+use stator_cloudfront_model::state::Distributions;
 use stator_cluster::ChangeError;
 use stator_gateway::{
     Action, Call, Category, ErrorReply, Gateway, Handler, Keys, PublicEndpoint, ReplyBody, RequestId, RequestMemory,

@@ -2,5 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod api;
 pub mod control;
+pub mod functions;
 pub mod serve;

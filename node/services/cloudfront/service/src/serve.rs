@@ -7,6 +7,7 @@ mod pipeline;
 
 pub use https::{EdgeCertificates, EdgeRedirect};
 
+use crate::functions::Engine;
 use error::Error;
 use http::{HeaderValue, Response, header, request::Parts};
 use pipeline::Call;
@@ -18,11 +19,14 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use stator_api_gateway_listener::{Body, Handler, Request, Upstream};
-use stator_api_gateway_service::DataPlane;
-use stator_cloudfront_events::Context;
-use stator_cloudfront_functions::Engine;
-use stator_cloudfront_state::{Distribution, distribution_for_host};
+use stator_api_gateway_service::{
+    DataPlane,
+    listener::{Body, Handler, Request, Upstream},
+};
+use stator_cloudfront_model::{
+    events::Context,
+    state::{Distribution, distribution_for_host},
+};
 use stator_gateway::{Gateway, PublicEndpoint};
 use stator_lambda_service::Functions;
 use stator_logs_service::Logs;

@@ -4,15 +4,17 @@ use crate::{
     copy,
     files::with_location,
     restore::{self, Output},
+    state::{ClusterBackup, ClusterBackupChange},
 };
 use futures::{
     StreamExt, future,
     stream::{self, BoxStream},
 };
-use stator_admin_common::{RpcResult, change_catalog, newest_catalog};
 use stator_backup_service::{Archive, ArchiveError};
-use stator_cluster::Node;
-use stator_cluster_backup_state::{ClusterBackup, ClusterBackupChange};
+use stator_cluster::{
+    Node,
+    admin::{RpcResult, change_catalog, newest_catalog},
+};
 use stator_proto::backups::{
     Empty, RestoreClusterEvent, RestoreClusterRequest, ScheduleCopyRequest, cluster_backups_server,
 };

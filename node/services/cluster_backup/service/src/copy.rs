@@ -3,22 +3,24 @@
 use crate::{
     files::{self, UnusedFiles, get_optional, unreadable},
     metrics::Metrics,
+    state::{
+        ClusterBackup, ClusterBackupChange, CopySchedule,
+        file::{self, damaged},
+        layout::{CODE, RESOLVED, SCHEDULES, SNAPSHOTS},
+    },
 };
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use serde::{Deserialize, Serialize};
-use stator_admin_common::{CATALOG_TIMEOUT, change_catalog};
-use stator_archive::{
+use stator_backup_model::archive::{
     File, FileError, Folder, Manifest,
     layout::{CLAIM, LEASE, MANIFESTS, PROBE, is_base_manifest},
 };
 use stator_backup_service::{Archive, ArchiveError, DIVERGED_MARKERS, Store, unused_files};
 use stator_catalog::{Catalog, JobId};
-use stator_cluster::Node;
-use stator_cluster_backup_state::{
-    ClusterBackup, ClusterBackupChange, CopySchedule,
-    file::{self, damaged},
-    layout::{CODE, RESOLVED, SCHEDULES, SNAPSHOTS},
+use stator_cluster::{
+    Node,
+    admin::{CATALOG_TIMEOUT, change_catalog},
 };
 use stator_environment::{Environment, Priority};
 use std::{

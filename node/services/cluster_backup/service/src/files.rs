@@ -1,18 +1,18 @@
 //! Reads, verifies and expires the metadata files of an archive or of its copy.
 
-use bytes::Bytes;
-use stator_archive::FileError;
-use stator_backup_service::{ArchiveError, Store};
-use stator_catalog::Catalog;
-use stator_cluster_backup_state::{
+use crate::state::{
     Snapshot,
     file::{self, Header, damaged},
     layout::{self, CODE, RESOLVED, RETENTION_MS, SCHEDULES, SNAPSHOTS, SnapshotName},
     resolved::ResolvedTimes,
     schedules::Lines,
 };
+use bytes::Bytes;
+use stator_backup_model::archive::FileError;
+use stator_backup_service::{ArchiveError, Store};
+use stator_catalog::Catalog;
 use stator_environment::{Environment, ObjectError};
-use stator_scheduler_state::Schedule;
+use stator_scheduler_service::state::Schedule;
 use std::collections::BTreeSet;
 
 /// Maximum bytes read from one file, because the archive's contents are untrusted.

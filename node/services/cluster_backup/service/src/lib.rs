@@ -9,18 +9,19 @@ mod files;
 mod metrics;
 mod plan;
 mod restore;
+pub mod state;
 pub mod status;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub use admin::ClusterBackups;
-pub use copy::verify_copy;
-pub use files::verify_metadata;
-pub use stator_cluster_backup_state::{
+pub use crate::state::{
     ClusterBackup, file,
     layout::{SCHEDULES, SNAPSHOTS},
 };
+pub use admin::ClusterBackups;
+pub use copy::verify_copy;
+pub use files::verify_metadata;
 
 use metrics::Metrics;
 use prometheus_client::registry::Registry;

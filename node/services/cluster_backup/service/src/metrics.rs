@@ -1,5 +1,6 @@
 //! Metrics of the metadata snapshots and of the archive's copy.
 
+use crate::state::ClusterBackup;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -11,7 +12,6 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_cluster::Node;
-use stator_cluster_backup_state::ClusterBackup;
 use std::{
     fmt,
     sync::{Arc, Weak, atomic::AtomicU64},

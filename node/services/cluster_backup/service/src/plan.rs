@@ -3,17 +3,17 @@
 use crate::{
     copy::{copied_ms, is_of_table, lost_files},
     files,
+    state::{
+        Snapshot, TableSettings, code_of,
+        layout::{self, CODE, NoSnapshot, SCHEDULES, SnapshotName, code_key},
+        resolved::ResolvedTimes,
+    },
 };
-use stator_admin_common::text;
 use stator_backup_service::{ArchiveError, Restorable, Store, restored_layout};
 use stator_catalog::{TableDescription, archive::ChainId, loading::Layout};
-use stator_cluster_backup_state::{
-    Snapshot, TableSettings, code_of,
-    layout::{self, CODE, NoSnapshot, SCHEDULES, SnapshotName, code_key},
-    resolved::ResolvedTimes,
-};
+use stator_cluster::admin::text;
 use stator_environment::Environment;
-use stator_lambda_state::FunctionCode;
+use stator_lambda_model::state::FunctionCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The files from which one table is restored.

@@ -8,23 +8,25 @@ use crate::{
     CODE_TIMEOUT,
     files::{self, with_location},
     plan::{Plan, TableSource},
+    state::{
+        ClusterBackup, ClusterBackupChange, FunctionSettings, RestoreOrigin, TableSettings, check_empty,
+        check_keys_are_not_shared, code_of, layout::code_key, replay,
+    },
     stored_code,
 };
 use futures::{StreamExt, stream};
-use stator_admin_common::{CATALOG_TIMEOUT, newest_catalog, text};
 use stator_backup_service::{Archive, ArchiveError, Store};
 use stator_catalog::{
     Catalog, Change, MappingId, Outcome, TableStatus,
     archive::{Restore, RestoreChange, RestoreProgress, RestoreSource},
     loading::NewTable,
 };
-use stator_cluster::{ChangeError, Node};
-use stator_cluster_backup_state::{
-    ClusterBackup, ClusterBackupChange, FunctionSettings, RestoreOrigin, TableSettings, check_empty,
-    check_keys_are_not_shared, code_of, layout::code_key, replay,
+use stator_cluster::{
+    ChangeError, Node,
+    admin::{CATALOG_TIMEOUT, newest_catalog, text},
 };
 use stator_iam::{Iam, IamChange};
-use stator_lambda_state::{FunctionCode, LambdaCatalog, LayerVersion};
+use stator_lambda_model::state::{FunctionCode, LambdaCatalog, LayerVersion};
 use stator_proto::backups::{RestoreClusterEvent, RestoreClusterRequest};
 use std::{
     path::{Path, PathBuf},

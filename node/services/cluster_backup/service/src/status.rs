@@ -1,10 +1,9 @@
 //! The lines about cluster backups in `stator status`.
 
-use crate::writer::is_backed_up;
-use stator_admin_common::text;
+use crate::{state::ClusterBackup, writer::is_backed_up};
 use stator_backup_service::Archive;
 use stator_catalog::Catalog;
-use stator_cluster_backup_state::ClusterBackup;
+use stator_cluster::admin::text;
 
 /// How much longer than its interval a pass may take before the copy counts as late.
 const COPY_GRACE_MS: u64 = 3_600_000;

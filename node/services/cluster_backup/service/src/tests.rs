@@ -4,20 +4,20 @@ use crate::{
     copy::{self, Pass},
     files,
     plan::{Plan, TableSource},
+    state::{
+        Snapshot, file,
+        layout::SnapshotName,
+        schedules::{Lines, ScheduleFiles},
+    },
 };
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
-use stator_archive::{File, Folder, Keyring, Manifest, PartitionFiles, SealedFile, layout::CLAIM};
+use stator_backup_model::archive::{File, Folder, Keyring, Manifest, PartitionFiles, SealedFile, layout::CLAIM};
 use stator_backup_service::{ArchiveError, Store};
 use stator_catalog::{
     Catalog,
     archive::{ArchiveChange, ChainId},
     testing,
-};
-use stator_cluster_backup_state::{
-    Snapshot, file,
-    layout::SnapshotName,
-    schedules::{Lines, ScheduleFiles},
 };
 use stator_environment::Environment;
 use stator_objects::MemoryObjects;
@@ -211,7 +211,7 @@ async fn put_snapshot_with(fixture: &Fixture, schedules: ScheduleFiles) {
 /// Writes a file with one schedule, and returns its object key.
 async fn put_schedule(store: &Store, name: &str) -> String {
     let mut lines = Lines::default();
-    lines.push(&stator_scheduler_state::Schedule { name: name.to_owned(), ..Default::default() });
+    lines.push(&stator_scheduler_service::state::Schedule { name: name.to_owned(), ..Default::default() });
     let (key, content) = (lines.key(None), lines.compress());
     let sealed = file::seal(&key, &content, BTreeSet::new(), &Keyring::default(), |_| {});
     put(store, &key, sealed.expect("no key is needed")).await;

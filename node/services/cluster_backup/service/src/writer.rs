@@ -7,17 +7,17 @@ use crate::{
     CODE_TIMEOUT,
     files::{self, UnusedFiles},
     metrics::Metrics,
+    state::{
+        ClusterBackup, Snapshot, file,
+        layout::{CODE, SnapshotName, code_key},
+        schedules::ScheduleFiles,
+    },
     stored_code,
 };
 use bytes::Bytes;
 use stator_backup_service::{Archive, ArchiveError};
 use stator_catalog::Catalog;
 use stator_cluster::Node;
-use stator_cluster_backup_state::{
-    ClusterBackup, Snapshot, file,
-    layout::{CODE, SnapshotName, code_key},
-    schedules::ScheduleFiles,
-};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{

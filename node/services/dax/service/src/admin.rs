@@ -1,10 +1,12 @@
 //! Admin calls that list and change the read cache (accelerator) settings of tables.
 
-use stator_admin_common::{CATALOG_TIMEOUT, change_catalog};
 use stator_catalog::{
     Acceleration, AcceleratorChange, AcceleratorView, Catalog, Change, ConsistencyLevel, SystemTable,
 };
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    admin::{CATALOG_TIMEOUT, change_catalog},
+};
 use stator_proto::admin::{
     self, AccelerateTableReply, AccelerateTableRequest, AcceleratedTable, ClearAttributeListsReply,
 };

@@ -23,7 +23,7 @@ use stator_commands::{
     items::{Delete, Get, PageRange, Put, UpdateItem},
     transactions::TransactionWrite,
 };
-use stator_dax_state::DaxResources;
+use stator_dax_model::state::DaxResources;
 use stator_environment::{BoxFuture, Network, Service};
 use stator_item::{IndexNumber, Key, KeyPosition, NodeId, PartitionId, TableId, Timestamp, key};
 use stator_mutants::Mutant;

@@ -6,11 +6,13 @@ use serde_json::Value;
 use stator_aws::{Error, arn::Owner, memory, model::Input};
 use stator_catalog::{Catalog, Change};
 use stator_cluster::Accelerators;
-use stator_dax_api::{
-    control::{DaxFault, Operation, PlanOutcome, View},
-    generated::{CreateClusterRequest, DescribeClustersRequest, TagResourceRequest, UntagResourceRequest},
+use stator_dax_model::{
+    api::{
+        control::{DaxFault, Operation, PlanOutcome, View},
+        generated::{CreateClusterRequest, DescribeClustersRequest, TagResourceRequest, UntagResourceRequest},
+    },
+    state::DaxResources,
 };
-use stator_dax_state::DaxResources;
 use stator_gateway::{
     ANY_RESOURCE, Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, Keys, ReplyBody, RequestMemory,
     Resource, Service, find_tag, is_json,
@@ -28,7 +30,7 @@ const AUDITED_FIELDS: Allowlist = Allowlist {
 pub struct DaxControl(pub Arc<Accelerators>);
 
 impl Handler for DaxControl {
-    const NAME: &'static str = stator_dax_api::generated::SIGNING_NAME;
+    const NAME: &'static str = stator_dax_model::api::generated::SIGNING_NAME;
     /// The operation, or `None` if it is unknown.
     type Request = Option<Operation>;
     type Reply = Response<ReplyBody>;

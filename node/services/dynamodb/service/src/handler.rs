@@ -27,12 +27,14 @@ use stator_aws::{Error, memory};
 use stator_catalog::TableDescription;
 use stator_changelog::ChangedBy;
 use stator_cluster::{Deadline, PartitionClient};
-use stator_dynamodb_api::{
-    ApiError, Operation,
-    error_table::WRONG_PROTOCOL_RESPONSE,
-    operation::{DeleteItem, PutItem, Query, Scan, UpdateItem},
+use stator_dynamodb_model::{
+    api::{
+        ApiError, Operation,
+        error_table::WRONG_PROTOCOL_RESPONSE,
+        operation::{DeleteItem, PutItem, Query, Scan, UpdateItem},
+    },
+    control::{ChangeTags, legacy_global_tables},
 };
-use stator_dynamodb_control_api::{ChangeTags, legacy_global_tables};
 use stator_environment::BoxFuture;
 use stator_gateway::{
     Call, Category, ErrorReply, Gateway, Handler, Peer, ReplyBody, RequestMemory, Service, is_json,
@@ -40,7 +42,7 @@ use stator_gateway::{
     target,
 };
 use stator_global_tables_service::Links;
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_transactions::Coordinator;
 use std::{borrow::Cow, sync::Arc};
 

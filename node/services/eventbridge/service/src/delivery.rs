@@ -9,12 +9,14 @@ use stator_aws::arn::{Arn, hashed_uuid};
 use stator_catalog::Catalog;
 use stator_changelog::HOPS_MAX;
 use stator_environment::BoxFuture;
-use stator_eventbridge_api::{
-    names::rule_arn,
-    transform::{self, Context},
+use stator_eventbridge_model::{
+    api::{
+        names::rule_arn,
+        transform::{self, Context},
+    },
+    delivery::{ErrorCode, Failure, SEND_TIMEOUT},
+    state::{Buses, Target, TargetInput},
 };
-use stator_eventbridge_delivery::{ErrorCode, Failure, SEND_TIMEOUT};
-use stator_eventbridge_state::{Buses, Target, TargetInput};
 use stator_format::{FormatError, decode};
 use stator_iam::ServiceRole;
 use stator_item::Uuid;

@@ -4,8 +4,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::{Owner, hashed_uuid};
 use stator_catalog::Catalog;
-use stator_eventbridge_delivery::Failure;
-use stator_eventbridge_state::{Bus, Rule};
+use stator_eventbridge_model::{
+    delivery::Failure,
+    state::{Bus, Rule},
+};
 use stator_format::Record;
 use stator_messages::{DueTime, EntityId, Mode, NewDelivery, Settings};
 use stator_messaging::{Kind, RETRY_DELAY_MAX};

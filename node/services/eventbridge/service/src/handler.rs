@@ -13,7 +13,7 @@ use stator_aws::{
     Error, ErrorResponse, memory,
     model::{Input, ToJson},
 };
-use stator_eventbridge_api::{
+use stator_eventbridge_model::api::{
     Operation, event,
     generated::{SIGNING_NAME, TestEventPatternRequest, TestEventPatternResponse},
 };

@@ -8,15 +8,17 @@ use parking_lot::Mutex;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_eventbridge_api::{
-    event::{self, Entry, EntryError, MATCH_BUDGET},
-    names::bus_arn,
+use stator_eventbridge_model::{
+    api::{
+        event::{self, Entry, EntryError, MATCH_BUDGET},
+        names::bus_arn,
+    },
+    state::{Bus, BusRefusal, Buses},
 };
-use stator_eventbridge_state::{Bus, BusRefusal, Buses};
 use stator_gateway::{Action, Keys};
+use stator_lambda_model::trigger::{Filter, filter::Budget};
 use stator_messages::{Append, NewDelivery, NewMessage, Origin, Refusal, WRITE_BYTES_MAX};
 use stator_messaging::{Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results};
-use stator_trigger::{Filter, filter::Budget};
 use std::{collections::BTreeMap, sync::Arc};
 
 const PUT_EVENTS: Action<'static> = Action { service: "events", name: "PutEvents" };

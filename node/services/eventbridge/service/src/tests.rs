@@ -11,11 +11,12 @@ use stator_catalog::{Catalog, Stamp, section::Section};
 use stator_changelog::HOPS_MAX;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_eventbridge_api::names::bus_arn;
-use stator_eventbridge_delivery::RetryPolicy;
-use stator_eventbridge_state::{BusChange, Buses, DEFAULT_BUS, RuleChange, RuleSettings, Tags, Target, TargetInput};
-use stator_iam::ServiceRole;
-use stator_iam::{Document, Entity, EntityKind, Iam, IamChange, Metadata, Policies, Role};
+use stator_eventbridge_model::{
+    api::names::bus_arn,
+    delivery::RetryPolicy,
+    state::{BusChange, Buses, DEFAULT_BUS, RuleChange, RuleSettings, Tags, Target, TargetInput},
+};
+use stator_iam::{Document, Entity, EntityKind, Iam, IamChange, Metadata, Policies, Role, ServiceRole};
 use stator_messages::{EntityId, Mode};
 use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Settings, Target as _};
 use stator_testkit::simulate;
@@ -74,7 +75,7 @@ fn settings(pattern: Option<&str>, schedule: Option<&str>) -> RuleChange {
 
 impl Fixture {
     async fn start() -> Fixture {
-        stator_eventbridge_state::register();
+        stator_eventbridge_model::state::register();
         stator_iam::register();
         let queues = Arc::new(Queues::default());
         let target = queues.clone();
@@ -421,6 +422,6 @@ fn send_to_a_bus_with_two_spellings_of_a_tag_is_not_allowed_by_that_tag() {
 fn target_in_another_partition_is_refused() {
     let owner = stator_aws::arn::Owner::new("r", "1");
     for arn in ["arn:awsx:lambda:r:1:function:f", "arn:aws-cn:sqs:r:1:q"] {
-        assert!(stator_eventbridge_delivery::check_target(arn, None, &owner).is_err(), "{arn}");
+        assert!(stator_eventbridge_model::delivery::check_target(arn, None, &owner).is_err(), "{arn}");
     }
 }

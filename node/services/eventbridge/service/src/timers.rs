@@ -8,8 +8,11 @@ use crate::{
 use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_environment::BoxFuture;
-use stator_eventbridge_api::{event::Entry, names::rule_arn};
-use stator_eventbridge_state::{BusChange, Buses, DEFAULT_BUS, Rule};
+use stator_eventbridge_model::{
+    api::{event::Entry, names::rule_arn},
+    schedule_expression::Expression,
+    state::{BusChange, Buses, DEFAULT_BUS, Rule},
+};
 use stator_format::decode;
 use stator_item::Uuid;
 use stator_jobs::Job;
@@ -17,7 +20,6 @@ use stator_messages::{
     Action, Commit, DeliveryId, DueTime, Header, Mode, NewDelivery, NewMessage, Refusal, Settlement, Stored,
 };
 use stator_messaging::{Batch, EntityHandler, Kind, Messages, MessagesError, Targets};
-use stator_scheduler_expression::Expression;
 use std::{sync::Arc, time::Duration};
 
 const TIMER_ROW: Bytes = Bytes::from_static(b"timer");

@@ -1,12 +1,15 @@
 //! Stores the records that clients and other services put into a delivery stream.
 
-use crate::{owner, permissions::TagKeys};
+use crate::{
+    api::{RECORD_BYTES_MAX, stream_arn},
+    owner,
+    permissions::TagKeys,
+    state::{DeliveryStream, DeliveryStreams, LOG_KIND, Source},
+};
 use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_firehose_api::{RECORD_BYTES_MAX, stream_arn};
-use stator_firehose_state::{DeliveryStream, DeliveryStreams, LOG_KIND, Source};
 use stator_messages::{Append, Appended, NewMessage, Origin, Refusal, Settings};
 use stator_messaging::{
     Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results, stop_after_refusals,

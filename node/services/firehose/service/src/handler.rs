@@ -6,6 +6,10 @@
 mod records;
 mod streams;
 
+use crate::{
+    api::{Operation, generated::SIGNING_NAME, not_found, stream_arn},
+    state::{DeliveryStream, DeliveryStreams},
+};
 use http::{Response, request::Parts};
 use serde_json::Value;
 use stator_aws::{
@@ -16,8 +20,6 @@ use stator_aws::{
 };
 use stator_catalog::Catalog;
 use stator_environment::Buckets;
-use stator_firehose_api::{Operation, generated::SIGNING_NAME, not_found, stream_arn};
-use stator_firehose_state::{DeliveryStream, DeliveryStreams};
 use stator_gateway::{
     Action, Allowlist, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Handler, Keys, ReplyBody, RequestMemory,
     Resource, Service, find_tag, is_json,

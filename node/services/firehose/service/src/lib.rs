@@ -15,6 +15,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod api;
 mod direct_put;
 pub mod handler;
 mod logs;
@@ -22,17 +23,18 @@ mod metrics;
 mod permissions;
 mod progress;
 mod scanner;
+pub mod state;
 mod supervisor;
 #[cfg(test)]
 mod tests;
 mod worker;
 mod writer;
 
+use crate::state::{DeliveryStreams, LOG_KIND, PROGRESS_KIND};
 use prometheus_client::registry::Registry;
 use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_environment::Buckets;
-use stator_firehose_state::{DeliveryStreams, LOG_KIND, PROGRESS_KIND};
 use stator_jobs::Jobs;
 use stator_messages::{EntityId, Settings, Settlement};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messaging, Targets};

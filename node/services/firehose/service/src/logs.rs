@@ -1,10 +1,12 @@
 //! Reads both kinds of source in the same way: as a set of logs, each of which is identified by its entity.
 
-use crate::{REQUEST_TIMEOUT, direct_put};
+use crate::{
+    REQUEST_TIMEOUT, direct_put,
+    state::{DeliveryStream, LOG_KIND, Source},
+};
 use bytes::Bytes;
 use stator_catalog::Catalog;
-use stator_firehose_state::{DeliveryStream, LOG_KIND, Source};
-use stator_kinesis_state::{Shard, Stream, StreamStatus, Streams};
+use stator_kinesis_model::state::{Shard, Stream, StreamStatus, Streams};
 use stator_messages::{EntityId, LogRange};
 use stator_messaging::Messages;
 use std::sync::Arc;
@@ -115,7 +117,7 @@ impl Logs {
         let ended = Ok(Page { records: Vec::new(), next: from, is_at_end: true, has_ended: true });
         let Logs::Kinesis(stream) = self else { return ended };
         let Some(shard) = shard(stream, log) else { return ended };
-        let page = stator_kinesis_shards::read(messages, stream, shard, range, by).await;
+        let page = stator_kinesis_service::shards::read(messages, stream, shard, range, by).await;
         let page = page.map_err(|error| format!("cannot read {} of {}: {error}", shard.id(), stream.name))?;
         let records = page.records.into_iter().map(|one| Record {
             number: one.sequence_number.number,

@@ -4,14 +4,12 @@
 //! The errors are messages for the client. Terraform retries on their words "unable to assume role" and "is not
 //! authorized to", because it may create a role's policy at the same time as the delivery stream.
 
-use crate::owner;
+use crate::{api::stream_arn, owner, state::DeliveryStream};
 use stator_aws::tags::Tags;
 use stator_catalog::Catalog;
-use stator_firehose_api::stream_arn;
-use stator_firehose_state::DeliveryStream;
 use stator_gateway::find_tag;
 use stator_iam::{Identity, ServiceRole};
-use stator_kinesis_state::Stream;
+use stator_kinesis_model::state::Stream;
 use stator_policy::{Action, Context, Kind, Policy};
 use std::borrow::Cow;
 

@@ -1,9 +1,11 @@
 //! The durable state of a delivery stream's worker, which is one state row.
 
-use crate::REQUEST_TIMEOUT;
+use crate::{
+    REQUEST_TIMEOUT,
+    state::{DeliveryStream, PROGRESS_KIND, Source},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_firehose_state::{DeliveryStream, PROGRESS_KIND, Source};
 use stator_messages::{Commit, EntityId, Settings};
 use stator_messaging::{Messages, MessagesError};
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 use crate::{
     logs::{Logs, Page, Record},
     progress::{Batch, Progress, Range},
+    state::Destination,
     supervisor::Shared,
 };
-use stator_firehose_state::Destination;
 use stator_messages::{EntityId, LOG_PAGE_RECORDS_MAX};
 use std::{collections::BTreeMap, time::Duration};
 

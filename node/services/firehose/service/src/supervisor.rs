@@ -2,6 +2,7 @@
 
 use crate::{
     metrics::{DeliveryMetrics, StreamLabel},
+    state::{DeliveryStream, DeliveryStreams, PROGRESS_KIND},
     worker,
     writer::Writer,
 };
@@ -13,7 +14,6 @@ use stator_cluster::{
     progress::{PendingWork, WorkId, WorkKind},
 };
 use stator_environment::{BoxFuture, Buckets, ScopedTask};
-use stator_firehose_state::{DeliveryStream, DeliveryStreams, PROGRESS_KIND};
 use stator_jobs::{Jobs, WorkSource, watch_catalog};
 use stator_messaging::{Messages, Messaging};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

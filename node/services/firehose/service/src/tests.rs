@@ -2,15 +2,18 @@
 
 mod updates;
 
-use crate::direct_put::{self, FirehoseTarget};
-use crate::{logs::Logs, progress::Progress};
+use crate::{
+    direct_put::{self, FirehoseTarget},
+    logs::Logs,
+    progress::Progress,
+    state::*,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_catalog::{Change, SystemTable};
 use stator_environment::{Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
-use stator_firehose_state::*;
-use stator_kinesis_shards::NewRecord;
-use stator_kinesis_state::{NewStream, Record, StreamChange, StreamId, StreamMode, StreamUpdate, Streams};
+use stator_kinesis_model::state::{NewStream, Record, StreamChange, StreamId, StreamMode, StreamUpdate, Streams};
+use stator_kinesis_service::shards::NewRecord;
 use stator_messages::{Append, Origin};
 use stator_messaging::{Envelope, Messages, Messaging, SendError, Sender, Target};
 use stator_objects::MemoryObjects;
@@ -177,13 +180,13 @@ fn texts(numbers: Range<usize>) -> Vec<String> {
 impl Fixture {
     async fn start(count: u64) -> Fixture {
         register();
-        stator_kinesis_state::register();
+        stator_kinesis_model::state::register();
         let buckets = Arc::<TestBuckets>::default();
         let of_nodes = buckets.clone();
         let nodes = TestNodes::start(count, move |jobs, registry| {
             let settings = stator_messaging::Settings { policies_are_enforced: false, ..Default::default() };
             let mut messaging = Messaging::new(jobs, &settings);
-            stator_kinesis_shards::start_jobs(jobs, &mut messaging, registry);
+            stator_kinesis_service::shards::start_jobs(jobs, &mut messaging, registry);
             crate::start_jobs(jobs, &mut messaging, of_nodes.clone(), registry);
             let messages = messaging.messages.clone();
             messaging.start(jobs, registry);
@@ -319,12 +322,13 @@ fn records_of_a_key_stay_in_order_across_a_split_and_a_merge() {
             let record = |key| Record { partition_key: format!("key {key}"), data: format!("{key} {round}").into() };
             let records = (0..8).map(|key| NewRecord { record: record(key), explicit_hash_key: None, hops: 0 });
             let by = fixture.messages().deadline(TIMEOUT);
-            let results = stator_kinesis_shards::put(fixture.messages(), &source(), records.collect(), by).await;
+            let results =
+                stator_kinesis_service::shards::put(fixture.messages(), &source(), records.collect(), by).await;
             assert!(results.unwrap().iter().all(Result::is_ok));
             bucket.wait_for_faults(1).await;
             for update in updates {
                 fixture.change(StreamChange::Update(id, update)).await;
-                stator_kinesis_shards::complete_change(fixture.messages(), id, by).await.unwrap();
+                stator_kinesis_service::shards::complete_change(fixture.messages(), id, by).await.unwrap();
             }
         }
         fixture.nodes.restart(1).await;
@@ -472,7 +476,7 @@ fn unreadable_shard_does_not_stop_the_others_and_the_records_of_a_deleted_source
         let put = async || {
             let record = Record { partition_key: "key".to_owned(), data: "0".into() };
             let records = vec![NewRecord { record, explicit_hash_key: Some(u128::MAX), hops: 0 }];
-            stator_kinesis_shards::put(messages, &source, records, messages.deadline(TIMEOUT)).await.unwrap();
+            stator_kinesis_service::shards::put(messages, &source, records, messages.deadline(TIMEOUT)).await.unwrap();
         };
         put().await;
         assert_eq!(bucket.wait_for_lines(1).await, texts(0..1));

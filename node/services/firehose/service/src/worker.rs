@@ -2,16 +2,16 @@
 
 use crate::{
     REQUEST_TIMEOUT,
+    api::object_key,
     logs::Logs,
     permissions::Roles,
     progress::{Batch, PendingObject, Progress},
     scanner::Scanner,
+    state::{DeliveryStream, DeliveryStreams, LOG_KIND, PROGRESS_KIND, Source},
     supervisor::{Shared, Status},
 };
 use stator_catalog::Catalog;
 use stator_environment::ObjectError;
-use stator_firehose_api::object_key;
-use stator_firehose_state::{DeliveryStream, DeliveryStreams, LOG_KIND, PROGRESS_KIND, Source};
 use stator_messaging::retry_delay;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

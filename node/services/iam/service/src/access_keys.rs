@@ -7,7 +7,7 @@ use stator_aws::query::QueryError;
 use stator_catalog::Secret;
 use stator_gateway::Keys;
 use stator_iam::{EntityKind, IamChange, IamRefusal, Update, UserKey};
-use stator_iam_api::{describe, generated as wire, invalid_input, pagination::Page, refusal_error};
+use stator_iam_model::api::{describe, generated as wire, invalid_input, pagination::Page, refusal_error};
 
 const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const ACTIVE: &str = "Active";

@@ -7,7 +7,7 @@ use crate::{
 };
 use stator_aws::query::QueryError;
 use stator_iam::{Entity, EntityKind, IamRefusal, managed, quotas};
-use stator_iam_api::{Operation, describe, generated as wire, pagination::Page, refusal_error};
+use stator_iam_model::api::{Operation, describe, generated as wire, pagination::Page, refusal_error};
 
 /// Maximum number of entities in a page of GetAccountAuthorizationDetails, which has all their documents.
 const DETAILS_MAX: usize = 100;

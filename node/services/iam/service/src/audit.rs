@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 use stator_aws::{query::Parameters, rest};
 use stator_gateway::parameter_name;
-use stator_iam_api::generated::{TagUserRequest, UntagUserRequest};
+use stator_iam_model::api::generated::{TagUserRequest, UntagUserRequest};
 
 /// The recorded parameters that have a single value, separated by blanks.
 const RECORDED: &str = "AccessKeyId AssumeRolePolicyDocument ClientID GroupName MaxSessionDuration NewGroupName \

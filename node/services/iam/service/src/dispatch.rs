@@ -6,7 +6,7 @@ use crate::{
     simulation, tags,
 };
 use stator_aws::query::QueryError;
-use stator_iam_api::Operation::*;
+use stator_iam_model::api::Operation::*;
 
 pub(crate) fn dispatch(request: &Request<'_>) -> Result<Plan, QueryError> {
     let function: fn(&Request<'_>) -> Result<Plan, QueryError> = match request.operation {

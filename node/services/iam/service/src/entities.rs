@@ -8,7 +8,7 @@ use crate::{
 use stator_aws::{Error, query::QueryError};
 use stator_gateway::Keys;
 use stator_iam::{Document, Entity, EntityKind, Group, IamChange, Metadata, Policies, Relation, Role, Update, User};
-use stator_iam_api::{
+use stator_iam_model::api::{
     Operation, describe, entity_kind,
     generated::{self as wire, errors},
     invalid_input,

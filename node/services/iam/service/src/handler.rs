@@ -14,12 +14,12 @@ use stator_aws::{
 use stator_catalog::{Catalog, CatalogRefusal, Outcome};
 use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
 use stator_iam::{Iam, IamChange};
-use stator_iam_api::{
+use stator_iam_model::api::{
     Operation, describe,
     generated::{CONTENT_TYPE, CreatePolicyVersionResponse, SIGNING_NAME},
     operation_of, refusal_error,
 };
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use std::{borrow::Cow, sync::Arc};
 
 const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);

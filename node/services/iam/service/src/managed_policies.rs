@@ -7,7 +7,7 @@ use crate::{
 use stator_aws::{Error, query::QueryError};
 use stator_gateway::Keys;
 use stator_iam::{Entity, EntityKind, IamChange, IamRefusal, ManagedPolicy, PolicyVersion, Relation, Update, managed};
-use stator_iam_api::{Operation, describe, generated as wire, invalid_input, pagination::Page, refusal_error};
+use stator_iam_model::api::{Operation, describe, generated as wire, invalid_input, pagination::Page, refusal_error};
 use std::sync::Arc;
 
 fn target<'r>(request: &Request<'r>) -> Result<&'r ManagedPolicy, QueryError> {

@@ -4,7 +4,7 @@ use crate::request::{Plan, Request, identity_document};
 use stator_aws::{Error, query::QueryError};
 use stator_gateway::Keys;
 use stator_iam::{EntityKind, IamRefusal, Update};
-use stator_iam_api::{describe, generated as wire, pagination::Page, refusal_error};
+use stator_iam_model::api::{describe, generated as wire, pagination::Page, refusal_error};
 
 pub(crate) fn attach(request: &Request<'_>) -> Result<Plan, QueryError> {
     let wire::AttachUserPolicyRequest { policy_arn } = request.input()?;

@@ -7,7 +7,7 @@ use crate::{
 use stator_aws::{Error, query::QueryError};
 use stator_gateway::Keys;
 use stator_iam::{Entity, EntityKind, IamChange, Provider, Update};
-use stator_iam_api::{Operation, describe, generated as wire, invalid_input};
+use stator_iam_model::api::{Operation, describe, generated as wire, invalid_input};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Returns a provider's name, which is its URL without the scheme.

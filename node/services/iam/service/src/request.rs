@@ -9,7 +9,9 @@ use stator_aws::{
 use stator_catalog::Catalog;
 use stator_gateway::{ANY_RESOURCE, Action, Call, Keys, Resource};
 use stator_iam::{Document, Entity, EntityKind, Iam, IamChange, IamRefusal, Metadata, Update, managed};
-use stator_iam_api::{Operation, entity_kind, entity_name, generated::errors, pagination::PageRequest, refusal_error};
+use stator_iam_model::api::{
+    Operation, entity_kind, entity_name, generated::errors, pagination::PageRequest, refusal_error,
+};
 use stator_policy::{Kind, Policy, PolicyError};
 
 /// The result of an operation: a change to apply, and the response that is sent if it succeeds.

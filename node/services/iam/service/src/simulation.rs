@@ -9,7 +9,7 @@ use context::SimulatedContext;
 use stator_aws::query::QueryError;
 use stator_gateway::{ANY_RESOURCE, Keys};
 use stator_iam::{Entity, EntityKind, IamRefusal, Identity, managed};
-use stator_iam_api::{generated as wire, invalid_input, pagination::Page, refusal_error};
+use stator_iam_model::api::{generated as wire, invalid_input, pagination::Page, refusal_error};
 use stator_policy::{
     Action, Caller, Denial, Explanation, Kind, Layer, Match, NamedPolicy, Permissions, Policy, Position, explain,
 };

@@ -4,7 +4,7 @@ use crate::request::{Plan, Request};
 use stator_aws::{query::QueryError, tags::Tags};
 use stator_gateway::Keys;
 use stator_iam::Update;
-use stator_iam_api::{describe, generated as wire, invalid_input, pagination::Page};
+use stator_iam_model::api::{describe, generated as wire, invalid_input, pagination::Page};
 
 /// The prefixes of keys that a request cannot set. See [`stator_iam::ADOPTED_TAG`] for the second.
 const RESERVED_PREFIXES: [&str; 2] = ["aws:", "stator:"];

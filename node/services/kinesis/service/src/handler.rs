@@ -20,8 +20,10 @@ use stator_gateway::{
     Allowlist, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestMemory, Service, reply,
     target,
 };
-use stator_kinesis_api::{Encoding, KinesisError, Operation, cbor};
-use stator_kinesis_state::StreamUpdate;
+use stator_kinesis_model::{
+    api::{Encoding, KinesisError, Operation, cbor},
+    state::StreamUpdate,
+};
 use stator_messaging::Messages;
 use std::{borrow::Cow, sync::Arc};
 use subscription::Subscriptions;

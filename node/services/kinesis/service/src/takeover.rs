@@ -7,8 +7,10 @@
 use bytes::Bytes;
 use stator_aws::{Error, arn::hashed_uuid};
 use stator_cluster::Deadline;
-use stator_kinesis_api::{KinesisError, generated::errors};
-use stator_kinesis_state::{CONSUMERS_MAX, Shard, Stream, StreamRefusal};
+use stator_kinesis_model::{
+    api::{KinesisError, generated::errors},
+    state::{CONSUMERS_MAX, Shard, Stream, StreamRefusal},
+};
 use stator_messages::{Commit, EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError};
 use std::collections::BTreeMap;

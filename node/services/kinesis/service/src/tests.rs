@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Peer, Probes, ReplyBody, Services};
-use stator_kinesis_state::{StreamChange, StreamUpdate, Streams};
+use stator_kinesis_model::state::{StreamChange, StreamUpdate, Streams};
 use stator_messaging::{Messages, Messaging};
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TestNodes};
 use std::{sync::Arc, time::Duration};
@@ -22,10 +22,10 @@ struct Api(Arc<Gateway>, Messages);
 
 /// Starts nodes with a stream of one shard. Returns them and the ARN of the stream's consumer.
 async fn start(count: u64) -> (TestNodes<Api>, Value) {
-    stator_kinesis_state::register();
+    stator_kinesis_model::state::register();
     let nodes = TestNodes::start(count, |jobs, registry| {
         let mut messaging = Messaging::new(jobs, &stator_messaging::Settings::default());
-        stator_kinesis_shards::start_jobs(jobs, &mut messaging, registry);
+        crate::shards::start_jobs(jobs, &mut messaging, registry);
         messaging.start(jobs, registry);
         let (node, environment) = (jobs.node.clone(), jobs.node.environment().clone());
         let messages = Messages::new(node.partition_client(), node.clone(), environment.clone());

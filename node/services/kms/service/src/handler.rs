@@ -1,5 +1,6 @@
 //! The KMS API, whose requests are recognized by their `X-Amz-Target` header.
 
+use crate::api::{KmsError, Operation, describe_key, generated::SIGNING_NAME, key_arn, operation_of};
 use http::{Response, request};
 use serde_json::Value;
 use stator_aws::{Error, arn::Owner, memory, model::ToJson};
@@ -8,7 +9,6 @@ use stator_gateway::{
     reply::{self, JSON_1_1},
     target,
 };
-use stator_kms_api::{KmsError, Operation, describe_key, generated::SIGNING_NAME, key_arn, operation_of};
 use std::borrow::Cow;
 
 const AUDITED_FIELDS: Allowlist = Allowlist { strings: "KeyId", others: "" };

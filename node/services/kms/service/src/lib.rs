@@ -2,4 +2,5 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod api;
 pub mod handler;

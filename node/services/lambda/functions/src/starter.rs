@@ -37,7 +37,11 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{net::TcpListener, sync::OnceCell, sync::oneshot, task::JoinSet};
+use tokio::{
+    net::TcpListener,
+    sync::{OnceCell, oneshot},
+    task::JoinSet,
+};
 
 /// Timeout for each phase of a cold start. A phase normally takes less than a second.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(60);

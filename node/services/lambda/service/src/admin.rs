@@ -5,13 +5,14 @@ mod lags;
 pub use lags::{list_mapping_lags, own_mapping_lags};
 
 use crate::log_group;
-use stator_admin_common::{newest_catalog, unavailable};
 use stator_aws::ErrorResponse;
 use stator_catalog::Catalog;
-use stator_cluster::Node;
-use stator_lambda_state::LambdaCatalog;
-use stator_logs_api::LogsError;
-use stator_logs_service::Logs;
+use stator_cluster::{
+    Node,
+    admin::{newest_catalog, unavailable},
+};
+use stator_lambda_model::state::LambdaCatalog;
+use stator_logs_service::{Logs, api::LogsError};
 use stator_proto::admin::{FindLogsReply, FindLogsRequest, LogEvent};
 use tonic::Status;
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use stator_aws::Error;
 use stator_cluster::Deadline;
 use stator_environment::{Bucket, ObjectError};
-use stator_lambda_api::{
+use stator_lambda_model::api::{
     LambdaError,
     operation::{CodeObject, ZIP_BYTES_MAX, ZipSource, check_zip_size},
 };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use stator_aws::date_time;
 use stator_cluster::Deadline;
 use stator_environment::{Bucket, Buckets, ObjectError};
-use stator_lambda_api::LambdaError;
+use stator_lambda_model::api::LambdaError;
 
 /// The prefix that is listed to check a bucket. No record's key starts with it, so the listing is cheap.
 const CHECKED_PREFIX: &str = "aws/lambda/none/";

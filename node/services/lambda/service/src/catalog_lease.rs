@@ -6,7 +6,7 @@
 use stator_catalog::{Catalog, Change, Outcome};
 use stator_cluster::{ChangeError, Deadline, Tables};
 use stator_environment::Environment;
-use stator_lambda_api::LambdaError;
+use stator_lambda_model::api::LambdaError;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 

@@ -3,24 +3,28 @@
 //!
 //! Each chunk and entry records the start time of its upload. An upload writes the entry and then every chunk, even if
 //! the same code is already stored. A function version may refer to the code only after that, and at most
-//! [`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX) after the upload started. Garbage collection reads the
-//! entries *before* the catalog, and deletes unreferenced chunks only if their upload started long ago. It therefore
-//! keeps the chunks of an upload in progress, and no version can refer to incomplete code.
+//! [`UPLOAD_AGE_MS_MAX`](stator_lambda_model::state::UPLOAD_AGE_MS_MAX) after the upload started. Garbage collection
+//! reads the entries *before* the catalog, and deletes unreferenced chunks only if their upload started long ago. It
+//! therefore keeps the chunks of an upload in progress, and no version can refer to incomplete code.
 
 use crate::control::change_error;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use stator_catalog::{Catalog, SystemTable};
-use stator_cluster::{Consistency, Deadline};
+use stator_cluster::{
+    Consistency, Deadline,
+    system_tables::{SystemItems, number, text},
+};
 use stator_commands::Refusal;
 use stator_environment::{BoxFuture, Environment};
 use stator_expression::{Comparator, Condition, Operand, Path, Test};
 use stator_functions::{CodeError, CodeSource};
 use stator_item::{Item, Number, TableId, Value};
-use stator_lambda_api::LambdaError;
-use stator_lambda_state::{FunctionCode, LambdaCatalog, UploadedCode};
-use stator_system_tables::{SystemItems, number, text};
+use stator_lambda_model::{
+    api::LambdaError,
+    state::{FunctionCode, LambdaCatalog, UploadedCode},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

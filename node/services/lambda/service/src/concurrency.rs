@@ -2,8 +2,10 @@
 
 use parking_lot::Mutex;
 use stator_catalog::Catalog;
-use stator_lambda_api::ThrottleReason;
-use stator_lambda_state::{CONCURRENCY_MAX, Function, FunctionId, LambdaCatalog};
+use stator_lambda_model::{
+    api::ThrottleReason,
+    state::{CONCURRENCY_MAX, Function, FunctionId, LambdaCatalog},
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Default)]
@@ -67,7 +69,7 @@ impl Drop for Execution {
 mod tests {
     use super::*;
     use stator_catalog::{Change, ClusterIdentity, NodeInfo, Secret, Stamp};
-    use stator_lambda_state::{
+    use stator_lambda_model::state::{
         FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
         UploadedCode,
     };

@@ -1,5 +1,6 @@
 //! Invokes functions with stream records. Each partition that this node leads runs one task (a *trigger session*) per
-//! event source mapping. [`stator_trigger::Batches`] decides when each batch is due; this module adds tasks and I/O.
+//! event source mapping. [`stator_lambda_model::trigger::Batches`] decides when each batch is due; this module adds
+//! tasks and I/O.
 //!
 //! Guarantee: sessions are numbered, and a partition accepts updates of the mapping's read position only from the
 //! newest session. A delayed update from an earlier session therefore has no effect.
@@ -18,8 +19,7 @@ mod session;
 
 pub(crate) use metrics::backlogs;
 
-use crate::Invoker;
-use crate::JobSettings;
+use crate::{Invoker, JobSettings};
 use calls::CallLimit;
 use mapped::MappedPartition;
 use metrics::{TriggerMetrics, report_ages};
@@ -30,7 +30,7 @@ use stator_cluster::{Node, PartitionClient};
 use stator_environment::{AgeClock, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Consumer, PartitionLeader};
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_messaging::Messages;
 use std::{
     collections::BTreeMap,

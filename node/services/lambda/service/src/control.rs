@@ -24,8 +24,10 @@ use stator_aws::{
 use stator_catalog::Catalog;
 use stator_cluster::{ChangeError, Deadline};
 use stator_gateway::Call;
-use stator_lambda_api::{FunctionReference, LambdaError, generated::*, operation::*};
-use stator_lambda_state::{Function, LambdaCatalog};
+use stator_lambda_model::{
+    api::{FunctionReference, LambdaError, generated::*, operation::*},
+    state::{Function, LambdaCatalog},
+};
 use std::sync::Arc;
 
 /// The result of a Lambda API operation: an error, or the JSON response body (empty if the response has no content).

@@ -9,7 +9,7 @@ use stator_commands::{
 };
 use stator_environment::InFlight;
 use stator_jobs::{broadcast_with_retired, change_catalog, watch_catalog};
-use stator_lambda_state::{LambdaCatalog, Mapping, MappingChange, MappingState};
+use stator_lambda_model::state::{LambdaCatalog, Mapping, MappingChange, MappingState};
 use std::{sync::Arc, time::Duration};
 
 /// Returns whether the mapping has a change that its table's partitions have not completed yet.

@@ -8,8 +8,10 @@ use stator_environment::{BoxFuture, Environment};
 use stator_functions::{CredentialIssuer, CredentialsError, Deployment, SessionCredentials};
 use stator_gateway::Session;
 use stator_iam::{ADOPTED_TAG, Iam};
-use stator_lambda_api::SessionKey;
-use stator_lambda_state::{FunctionId, LambdaCatalog};
+use stator_lambda_model::{
+    api::SessionKey,
+    state::{FunctionId, LambdaCatalog},
+};
 use std::sync::Arc;
 
 /// Lifetime of a function's credentials. Instances are stopped before their credentials expire.

@@ -25,14 +25,16 @@ use stator_commands::{
 };
 use stator_functions::Outcome;
 use stator_item::{Item, Key, KeyPart, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
-use stator_lambda_api::{
-    LambdaError, function_arn, lineage,
-    operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
+use stator_lambda_model::{
+    api::{
+        LambdaError, function_arn, lineage,
+        operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
+    },
+    state::{Function, FunctionVersion, LATEST, ResolvedQualifier},
 };
-use stator_lambda_state::{Function, FunctionVersion, LATEST, ResolvedQualifier};
 use stator_messages::Origin;
 use stator_messaging::{Envelope, SendError, Sender, Targets};
-use stator_sqs_state::Queues;
+use stator_sqs_model::state::Queues;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Maximum size of the `record` attribute in a destination table. Leaves space for the item's key and other attributes.

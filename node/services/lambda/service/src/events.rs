@@ -14,8 +14,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
 use stator_cluster::Deadline;
 use stator_functions::Outcome;
-use stator_lambda_api::LambdaError;
-use stator_lambda_state::{EventInvokeConfig, Function, FunctionId, LATEST};
+use stator_lambda_model::{
+    api::LambdaError,
+    state::{EventInvokeConfig, Function, FunctionId, LATEST},
+};
 use stator_messages::{NewMessage, Origin, Refusal};
 use stator_messaging::{MessagesError, Messaging, Targets};
 use std::{sync::Arc, time::Duration};

@@ -21,8 +21,10 @@ use stator_environment::{BoxFuture, Buckets, Environment, Task};
 use stator_functions::{
     Deployment, Invocation, InvocationResult, ProvisionedCount, ProvisionedTarget, RunError, Runner,
 };
-use stator_lambda_api::{FunctionReference, LambdaError, function_arn};
-use stator_lambda_state::{Function, FunctionId, LATEST, LambdaCatalog};
+use stator_lambda_model::{
+    api::{FunctionReference, LambdaError, function_arn},
+    state::{Function, FunctionId, LATEST, LambdaCatalog},
+};
 use stator_messaging::Messages;
 use std::{
     collections::BTreeMap,

@@ -19,7 +19,7 @@ use stator_gateway::{
     RequestId, RequestMemory, Service, parameter_name, reply, signed_service, wait_for_end_of_overdraft,
 };
 use stator_item::Uuid;
-use stator_lambda_api::{
+use stator_lambda_model::api::{
     CODE_BODY_BYTES_MAX, LambdaError, Operation, is_lambda_path,
     lineage::{self, TRACE_HEADER},
     route,

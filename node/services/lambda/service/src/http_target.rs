@@ -14,11 +14,13 @@ use stator_catalog::Catalog;
 use stator_functions::{Outcome, ResponseSender};
 use stator_gateway::{Keys, PublicCaller};
 use stator_iam::ServiceRole;
-use stator_lambda_api::{
-    FunctionReference, LambdaError, function_arn, lineage,
-    operation::{EVENT_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX},
+use stator_lambda_model::{
+    api::{
+        FunctionReference, LambdaError, function_arn, lineage,
+        operation::{EVENT_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX},
+    },
+    state::{Function, FunctionUrl, LambdaCatalog},
 };
-use stator_lambda_state::{Function, FunctionUrl, LambdaCatalog};
 use stator_messaging::Sender;
 use std::{
     collections::BTreeMap,

@@ -13,11 +13,13 @@ use stator_changelog::HOPS_MAX;
 use stator_functions::{
     CodeError, Deployment, FailureKind, Invocation, InvocationResult, Outcome, ResponseSender, RunError, WaitOptions,
 };
-use stator_lambda_api::{
-    FunctionReference, LambdaError, ThrottleReason, function_arn, lineage,
-    operation::{InvocationType, Invoke},
+use stator_lambda_model::{
+    api::{
+        FunctionReference, LambdaError, ThrottleReason, function_arn, lineage,
+        operation::{InvocationType, Invoke},
+    },
+    state::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier},
 };
-use stator_lambda_state::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier};
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_functions::Outcome;
-use stator_lambda_api::{FunctionReference, LambdaError, lineage};
-use stator_lambda_state::FunctionRefusal;
+use stator_lambda_model::{
+    api::{FunctionReference, LambdaError, lineage},
+    state::FunctionRefusal,
+};
 use stator_messaging::Messaging;
 use std::{sync::Arc, time::Duration};
 

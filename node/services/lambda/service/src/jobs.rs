@@ -17,7 +17,7 @@ use stator_cluster::{
 use stator_environment::{BoxFuture, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Jobs, Scan, WorkSource, scan_partitions};
-use stator_lambda_state::{LambdaCatalog, Mapping};
+use stator_lambda_model::state::{LambdaCatalog, Mapping};
 use stator_messaging::Messaging;
 use stator_partition::{cursors, resize::predecessors};
 use std::{collections::BTreeMap, sync::Arc};

@@ -9,7 +9,9 @@ use stator_cluster::{
 };
 use stator_functions::ProvisionedTarget;
 use stator_item::NodeId;
-use stator_lambda_state::{Allocation, FunctionId, LambdaCatalog, NodeReport, ProvisionedChange, ProvisionedState};
+use stator_lambda_model::state::{
+    Allocation, FunctionId, LambdaCatalog, NodeReport, ProvisionedChange, ProvisionedState,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -27,12 +27,14 @@ use stator_cluster::{
 };
 use stator_environment::{BoxFuture, InFlight};
 use stator_jobs::{Jobs, MONITOR_INTERVAL, WorkSource, change_catalog, watch_catalog};
-use stator_lambda_api::FunctionReference;
-use stator_lambda_state::{LambdaCatalog, ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings};
+use stator_lambda_model::{
+    api::FunctionReference,
+    state::{LambdaCatalog, ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings},
+    trigger::Filter,
+};
 use stator_messages::Mode;
 use stator_messaging::Messages;
-use stator_sqs_state::{Queue, Queues};
-use stator_trigger::Filter;
+use stator_sqs_model::state::{Queue, Queues};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 

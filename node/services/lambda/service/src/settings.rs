@@ -21,7 +21,7 @@ pub struct Settings {
     pub code_sweep_interval: Duration,
     /// The time for which unreferenced code is kept after its upload. Must be well above the longest time allowed
     /// between an upload and the creation of the function version that uses it
-    /// ([`UPLOAD_AGE_MS_MAX`](stator_lambda_state::UPLOAD_AGE_MS_MAX)). Default: 1 hour.
+    /// ([`UPLOAD_AGE_MS_MAX`](stator_lambda_model::state::UPLOAD_AGE_MS_MAX)). Default: 1 hour.
     pub unused_code_retention: Duration,
     /// Timeout for a control plane request. Default: 5 s.
     pub control_timeout: Duration,

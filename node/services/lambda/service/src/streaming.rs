@@ -7,7 +7,7 @@ use crate::{
 use bytes::Bytes;
 use stator_functions::Outcome;
 use stator_gateway::{Disconnected, ReplySender};
-use stator_lambda_api::{
+use stator_lambda_model::api::{
     LambdaError, event_stream,
     operation::{InvocationType, Invoke},
 };

@@ -16,7 +16,7 @@ use stator_environment::BoxFuture;
 use stator_functions::{
     Deployment, FailureKind, Invocation, InvocationResult, Outcome, ProvisionedCount, ProvisionedTarget, RunError,
 };
-use stator_lambda_state::{
+use stator_lambda_model::state::{
     EventInvokeConfigUpdate, Function, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration,
     FunctionSpec, LATEST, LambdaCatalog, LoggingConfig, UploadedCode,
 };
@@ -132,9 +132,9 @@ impl Cluster {
     }
 
     async fn start_with(count: u64, messages: stator_messaging::Settings) -> Cluster {
-        stator_lambda_state::register();
-        stator_kinesis_state::register();
-        stator_sqs_state::register();
+        stator_lambda_model::state::register();
+        stator_kinesis_model::state::register();
+        stator_sqs_model::state::register();
         let outside = Arc::new(Outside::default());
         let shared = outside.clone();
         let nodes = TestNodes::start(count, move |jobs, registry| {
@@ -158,7 +158,7 @@ impl Cluster {
                 messaging.add_target(service, shared.clone());
             }
             crate::start_jobs(jobs, &mut messaging, &JobSettings::default(), functions.clone(), buckets, registry);
-            stator_kinesis_shards::start_jobs(jobs, &mut messaging, registry);
+            stator_kinesis_service::shards::start_jobs(jobs, &mut messaging, registry);
             messaging.start(jobs, registry);
             functions
         });

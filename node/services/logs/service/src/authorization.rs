@@ -3,7 +3,16 @@
 //! AWS authorizes most operations on `log-group:NAME:log-stream:`, which is why policies name a group as
 //! `log-group:NAME:*`. Source: CloudWatch Logs User Guide, "CloudWatch Logs resources and operations".
 
-use crate::Logs;
+use crate::{
+    Logs,
+    api::{
+        Operation,
+        generated::{
+            CreateLogGroupRequest, TagLogGroupRequest, TagResourceRequest, UntagLogGroupRequest, UntagResourceRequest,
+        },
+        group_name_of,
+    },
+};
 use stator_aws::{
     Error,
     arn::Owner,
@@ -12,13 +21,6 @@ use stator_aws::{
 };
 use stator_catalog::Catalog;
 use stator_gateway::{Action, Call, EVERY_VALUE, Keys, Resource, find_tag};
-use stator_logs_api::{
-    Operation,
-    generated::{
-        CreateLogGroupRequest, TagLogGroupRequest, TagResourceRequest, UntagLogGroupRequest, UntagResourceRequest,
-    },
-    group_name_of,
-};
 use std::collections::BTreeMap;
 
 const SERVICE: &str = "logs";

@@ -2,15 +2,15 @@
 
 use crate::{
     Logs,
+    api::{
+        Group, LogsError, Operation,
+        generated::CreateLogGroupRequest,
+        operation::{changed_tags, check_new_group},
+    },
     store::{GROUPS_MAX, StoredGroup},
 };
 use stator_aws::tags::{TagChange, Tags};
 use stator_cluster::Deadline;
-use stator_logs_api::{
-    Group, LogsError, Operation,
-    generated::CreateLogGroupRequest,
-    operation::{changed_tags, check_new_group},
-};
 
 impl Logs {
     pub(crate) async fn create_group(&self, input: CreateLogGroupRequest, deadline: Deadline) -> Result<(), LogsError> {

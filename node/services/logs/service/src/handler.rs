@@ -1,6 +1,10 @@
 //! The CloudWatch Logs API, whose requests are recognized by their `X-Amz-Target` header.
 
-use crate::{Logs, authorization};
+use crate::{
+    Logs,
+    api::{LogsError, Operation, operation_of},
+    authorization,
+};
 use http::{Response, request};
 use serde_json::Value;
 use stator_aws::{Error, memory};
@@ -9,7 +13,6 @@ use stator_gateway::{
     reply::{self, JSON_1_1},
     target, wait_for_end_of_overdraft,
 };
-use stator_logs_api::{LogsError, Operation, operation_of};
 use std::{borrow::Cow, sync::Arc};
 
 const AUDITED_FIELDS: Allowlist = Allowlist {

@@ -6,6 +6,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod api;
 pub mod authorization;
 mod groups;
 pub mod handler;
@@ -19,6 +20,7 @@ mod sweep;
 pub use lines::TagCheck;
 pub use operations::{EventPage, FoundEvent};
 
+use crate::api::LogsError;
 use lines::{LineQueue, StreamName};
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -27,10 +29,8 @@ use prometheus_client::{
 };
 use shipper::Streams;
 use stator_aws::arn::Owner;
-use stator_cluster::{Deadline, PartitionClient, Tables};
+use stator_cluster::{Deadline, PartitionClient, Tables, system_tables::SystemItems};
 use stator_environment::{Environment, Task};
-use stator_logs_api::LogsError;
-use stator_system_tables::SystemItems;
 use std::{
     sync::{
         Arc,

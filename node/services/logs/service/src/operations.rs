@@ -1,17 +1,21 @@
 //! Implements the operations of the CloudWatch Logs API.
 
-use crate::Logs;
+use crate::{
+    Logs,
+    api::{
+        Event, Group, LogsError, Stream,
+        generated::*,
+        operation::{
+            DescribeLogGroups, DescribeLogStreams, FilterLogEvents, GetLogEvents, retention_days, tagged_group,
+        },
+        own_group,
+    },
+};
 use stator_aws::{
     model::{Input, ToJson},
     tags::TagChange,
 };
 use stator_cluster::Deadline;
-use stator_logs_api::{
-    Event, Group, LogsError, Stream,
-    generated::*,
-    operation::{DescribeLogGroups, DescribeLogStreams, FilterLogEvents, GetLogEvents, retention_days, tagged_group},
-    own_group,
-};
 use std::time::Duration;
 
 /// Timeout for one Logs API operation.

@@ -2,16 +2,16 @@
 
 use crate::{
     Logs,
+    api::{
+        Cursor, Direction, Event, GroupCursor, Stream,
+        operation::{EventSearch, StreamPage},
+    },
     store::{LogStore, StoredBatch},
 };
 use stator_cluster::Deadline;
 use stator_commands::Refusal;
 use stator_expression::RangeCondition;
 use stator_item::Value;
-use stator_logs_api::{
-    Cursor, Direction, Event, GroupCursor, Stream,
-    operation::{EventSearch, StreamPage},
-};
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},

@@ -6,13 +6,13 @@
 
 use crate::{
     Logs,
+    api::{Cursor, Group, LogsError, Stream, encode_batch},
     lines::{Batch, StreamName},
 };
 use parking_lot::Mutex;
 use stator_aws::tags::Tags;
 use stator_cluster::Deadline;
 use stator_environment::Backoff;
-use stator_logs_api::{Cursor, Group, LogsError, Stream, encode_batch};
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},

@@ -12,14 +12,16 @@
 //! *before* a later batch is stored. A search can therefore skip streams that ended before its start time without
 //! missing any event.
 
+use crate::api::{Cursor, DAY_MS, Event, Group, LogsError, Stream, decode_batch, operation::STREAMS_MAX};
 use stator_aws::tags::Tags;
 use stator_catalog::SystemTable;
-use stator_cluster::{Consistency, Deadline};
+use stator_cluster::{
+    Consistency, Deadline,
+    system_tables::{PageOptions, SystemItems, number, text},
+};
 use stator_commands::Refusal;
 use stator_expression::{Comparator, Condition, Operand, Path, RangeCondition, Test};
 use stator_item::{Item, Number, TableId, Value};
-use stator_logs_api::{Cursor, DAY_MS, Event, Group, LogsError, Stream, decode_batch, operation::STREAMS_MAX};
-use stator_system_tables::{PageOptions, SystemItems, number, text};
 
 /// Maximum number of log groups in a cluster.
 pub(crate) const GROUPS_MAX: usize = 20_000;

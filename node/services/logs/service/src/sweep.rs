@@ -6,12 +6,11 @@
 
 use crate::{
     Logs,
+    api::LogsError,
     store::{DELETED, Tombstone},
 };
-use stator_cluster::Deadline;
+use stator_cluster::{Deadline, system_tables::SystemItems};
 use stator_commands::Refusal;
-use stator_logs_api::LogsError;
-use stator_system_tables::SystemItems;
 use std::{sync::Arc, time::Duration};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);

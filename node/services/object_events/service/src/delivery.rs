@@ -4,6 +4,7 @@ use crate::{
     PRINCIPAL,
     entity::{Address, Payload, SETTINGS},
     metrics::{Metrics, OutcomeLabel},
+    state::{BUCKET_KIND, NotifyingBuckets, bucket_arn, test_event},
 };
 use stator_aws::arn::{Owner, hashed_uuid};
 use stator_catalog::Catalog;
@@ -13,7 +14,6 @@ use stator_messages::{Action, DueTime, EntityId, Settlement, Stored};
 use stator_messaging::{
     Batch, Definition, EntityHandler, Envelope, Kind, Messages, SendError, Sender, Targets, retry_delay,
 };
-use stator_object_events_state::{BUCKET_KIND, NotifyingBuckets, bucket_arn, test_event};
 use std::{sync::Arc, time::Duration};
 
 /// The JSON of a batch is within the 3 MiB of a send, even if escapes make its text six times as large.

@@ -1,12 +1,12 @@
 //! The messages in the entity of a bucket. A delivery names its destination, so a change of the rules affects only
 //! later events.
 
+use crate::state::{Configuration, DestinationKind, ObjectEvent, Rule};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::Record;
 use stator_messages::{DueTime, Mode, NewDelivery, NewMessage, Settings};
 use stator_messaging::RETRY_DELAY_MAX;
-use stator_object_events_state::{Configuration, DestinationKind, ObjectEvent, Rule};
 use xxhash_rust::xxh3::xxh3_128;
 
 pub(crate) const SETTINGS: Settings = Settings {

@@ -8,6 +8,7 @@ pub(crate) mod webhook;
 use crate::{
     listing::ListingError,
     polling::{PollError, Poller},
+    state::{Configuration, api::EventSource, bucket_arn, error_xml, invalid_argument},
 };
 use http::{HeaderValue, Response, request};
 use routing::{Operation, Routed};
@@ -19,7 +20,6 @@ use stator_gateway::{
 };
 use stator_messages::Refusal;
 use stator_messaging::{Messages, MessagesError};
-use stator_object_events_state::{Configuration, api::EventSource, bucket_arn, error_xml, invalid_argument};
 use std::{borrow::Cow, sync::Arc};
 
 const XML: HeaderValue = HeaderValue::from_static("application/xml");
@@ -154,7 +154,7 @@ impl Service for S3 {
 
     fn body_bytes_max(request: &S3Request) -> usize {
         match request.routed.operation {
-            Ok(Operation::ReceiveEvents) => stator_object_events_state::webhook::BODY_BYTES_MAX,
+            Ok(Operation::ReceiveEvents) => crate::state::webhook::BODY_BYTES_MAX,
             Ok(_) => CONFIGURATION_BYTES_MAX,
             // Read the body of a refused upload, because its client sees the error only after it has sent the body.
             Err(_) => BODY_BYTES_MAX,

@@ -16,6 +16,7 @@ mod listing;
 mod metrics;
 mod monitor;
 mod polling;
+pub mod state;
 #[cfg(test)]
 mod tests;
 

@@ -1,12 +1,12 @@
 //! Reports the buckets whose polls keep failing, for `stator status` and the alert on stalled work.
 
+use crate::state::NotifyingBuckets;
 use parking_lot::Mutex;
 use stator_catalog::Catalog;
 use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
 use stator_environment::Environment;
 use stator_jobs::WorkSource;
 use stator_messages::EntityId;
-use stator_object_events_state::NotifyingBuckets;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const KIND: WorkKind = WorkKind::BucketPoll;

@@ -8,6 +8,7 @@ use crate::{
     listing::{Listing, ListingError, SHARDS, digest},
     metrics::{Metrics, OutcomeLabel},
     monitor::FailingPolls,
+    state::{BUCKETS_MAX, Configuration, EventType, NotifyingBuckets, ObjectEvent},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use stator_format::{FormatError, decode};
 use stator_jobs::Job;
 use stator_messages::{BATCH_MAX, Commit, EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError};
-use stator_object_events_state::{BUCKETS_MAX, Configuration, EventType, NotifyingBuckets, ObjectEvent};
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,

@@ -5,6 +5,7 @@ use crate::{
     listing::{ListingError, OBJECTS_MAX},
     monitor::FailingPolls,
     polling::{PollError, Poller, Unconfirmed},
+    state::{BucketChange, BucketUpdate, Configuration, NotifyingBuckets, Rule, Source},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use stator_environment::{BoxFuture, Bucket, Buckets, Object, ObjectCall, ObjectE
 use stator_jobs::WorkSource;
 use stator_messages::{Commit, EntityId};
 use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Settings, Target};
-use stator_object_events_state::{BucketChange, BucketUpdate, Configuration, NotifyingBuckets, Rule, Source};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
@@ -120,7 +120,7 @@ impl Fixture {
     }
 
     async fn with_quota(interval_s: u32, is_folder: bool, quota_bytes: u64) -> Fixture {
-        stator_object_events_state::register();
+        crate::state::register();
         let objects = BTreeMap::from([("old".to_owned(), 1)]);
         let external = Shared(Arc::new(Mutex::new(External { objects, is_folder, ..External::default() })));
         let shared = Arc::new(external.clone());

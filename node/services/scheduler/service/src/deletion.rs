@@ -1,12 +1,14 @@
 //! Deletes the schedules of deleted groups, and then the groups. A schedule that a concurrent request creates behind
 //! the scan is never listed or run, and its timer deletes it.
 
-use crate::store::list_schedules;
+use crate::{
+    state::{GroupChange, Groups},
+    store::list_schedules,
+};
 use futures::future::try_join_all;
 use stator_catalog::Catalog;
 use stator_jobs::Job;
 use stator_messaging::Messages;
-use stator_scheduler_state::{GroupChange, Groups};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);

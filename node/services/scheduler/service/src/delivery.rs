@@ -2,19 +2,19 @@
 
 use crate::{
     PRINCIPAL,
+    api::RunContext,
     entities::{Address, Run, encode},
     metrics::OutcomeLabel,
     store::StoreError,
     timers::Schedules,
 };
 use stator_aws::arn::hashed_uuid;
-use stator_eventbridge_delivery::{ErrorCode, Failure, SEND_TIMEOUT};
+use stator_eventbridge_model::delivery::{ErrorCode, Failure, SEND_TIMEOUT};
 use stator_format::decode;
 use stator_iam::ServiceRole;
 use stator_item::Uuid;
 use stator_messages::{Action, Settlement, Stored};
 use stator_messaging::{Attribute, Batch, Envelope, SendError, SendResults, Sender, Targets};
-use stator_scheduler_api::RunContext;
 
 impl Schedules {
     pub async fn deliver(

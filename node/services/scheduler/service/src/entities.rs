@@ -1,15 +1,15 @@
 //! The entity of a schedule, and the records that it stores.
 
+use crate::state::{Schedule, Target};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::hashed_uuid;
 use stator_commands::messages::EntityState;
-use stator_eventbridge_delivery::Failure;
+use stator_eventbridge_model::delivery::Failure;
 use stator_format::{FormatError, Record, decode};
 use stator_item::Token;
 use stator_messages::{Commit, DeliveryId, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settings};
 use stator_messaging::Kind;
-use stator_scheduler_state::{Schedule, Target};
 
 /// Each schedule is a concurrency key of its own, so a node runs up to four times `concurrency` of them at once. That
 /// sustains 1,000 runs a second even if a timer and its delivery take a second together.

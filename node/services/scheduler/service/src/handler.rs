@@ -3,7 +3,15 @@
 mod groups;
 mod schedules;
 
-use crate::store::StoreError;
+use crate::{
+    api::{
+        Operation,
+        generated::{CONTENT_TYPE, SIGNING_NAME, errors},
+        group_arn, refused, schedule_arn,
+    },
+    state::Groups,
+    store::StoreError,
+};
 use http::{HeaderValue, Response, request};
 use serde_json::Value;
 use stator_aws::{
@@ -20,12 +28,6 @@ use stator_gateway::{
 };
 use stator_messages::Refusal;
 use stator_messaging::{Messages, MessagesError};
-use stator_scheduler_api::{
-    Operation,
-    generated::{CONTENT_TYPE, SIGNING_NAME, errors},
-    group_arn, refused, schedule_arn,
-};
-use stator_scheduler_state::Groups;
 use std::borrow::Cow;
 
 /// The header of GetSchedule with the schedule's next run, in milliseconds since the Unix epoch.

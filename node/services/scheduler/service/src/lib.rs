@@ -8,11 +8,13 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod api;
 mod deletion;
 mod delivery;
 mod entities;
 pub mod handler;
 mod metrics;
+pub mod state;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,9 @@
 //! Reads and changes the entities of schedules. Each change is one commit, which is repeated if another came first.
 
-use crate::entities::{DEFINITION_ROW, PROGRESS_ROW, Progress, SCHEDULE, SETTINGS, Snapshot, encode, entity};
+use crate::{
+    entities::{DEFINITION_ROW, PROGRESS_ROW, Progress, SCHEDULE, SETTINGS, Snapshot, encode, entity},
+    state::{GroupRefusal, Groups, Schedule},
+};
 use stator_cluster::Deadline;
 use stator_commands::messages::ListEntities;
 use stator_environment::Backoff;
@@ -8,7 +11,6 @@ use stator_format::{FormatError, decode};
 use stator_item::Token;
 use stator_messages::{Commit, EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError};
-use stator_scheduler_state::{GroupRefusal, Groups, Schedule};
 
 /// The number of entities that one page visits.
 const PAGE_ENTITIES: u32 = 200;

@@ -2,13 +2,14 @@
 
 use crate::{
     entities::{Snapshot, entity, offset_ms},
-    list_schedules, restore_schedule, store,
+    list_schedules, restore_schedule,
+    state::{DEFAULT_GROUP, GroupChange, Groups, Schedule, Tags, Target, Timing},
+    store,
 };
 use parking_lot::Mutex;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_messaging::{Envelope, Messages, Messaging, SendError, SendResults, Sender, Settings};
-use stator_scheduler_state::{DEFAULT_GROUP, GroupChange, Groups, Schedule, Tags, Target, Timing};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
 use std::{sync::Arc, time::Duration};
@@ -45,7 +46,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Fixture {
-        stator_scheduler_state::register();
+        crate::state::register();
         let queues = Arc::new(Queues::default());
         let target = queues.clone();
         let nodes = TestNodes::start(3, move |jobs, registry| {

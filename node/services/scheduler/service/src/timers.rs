@@ -1,8 +1,10 @@
 //! Handles the due timers of schedules. A timer costs one read and one commit, apart from its claim.
 
 use crate::{
+    api::{group_arn, schedule_arn},
     entities::{Address, Progress, Run, SCHEDULE, Snapshot, encode, message, offset_ms},
     metrics::Metrics,
+    state::{Groups, Schedule},
     store::{self, StoreError},
 };
 use stator_aws::arn::{Owner, hashed_uuid};
@@ -12,8 +14,6 @@ use stator_environment::BoxFuture;
 use stator_item::Uuid;
 use stator_messages::{Action, DueTime, Refusal, Settlement, Stored};
 use stator_messaging::{Batch, EntityHandler, Kind, Messages, MessagesError, Targets};
-use stator_scheduler_api::{group_arn, schedule_arn};
-use stator_scheduler_state::{Groups, Schedule};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -26,8 +26,10 @@ use stator_messaging::{
     Batch, Definition, EntityHandler, Kind, Messages, Messaging, SendError, SendResults, Sender, Targets, retry_delay,
     send_results, stop_after_refusals,
 };
-use stator_sns_api::attributes::dead_letter_queue;
-use stator_sns_state::{Id, Topics};
+use stator_sns_model::{
+    api::attributes::dead_letter_queue,
+    state::{Id, Topics},
+};
 use std::{sync::Arc, time::Duration};
 
 const SERVICE_PRINCIPAL: &str = "sns.amazonaws.com";

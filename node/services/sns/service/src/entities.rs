@@ -8,8 +8,10 @@ use stator_format::Record;
 use stator_item::{Token, Uuid};
 use stator_messages::{DueTime, EntityId, Mode, NewDelivery, Settings};
 use stator_messaging::{Kind, RETRY_DELAY_MAX};
-use stator_sns_api::{delivery_policy::RETRY_TIME_MAX, message::Message};
-use stator_sns_state::{Id, Topic};
+use stator_sns_model::{
+    api::{delivery_policy::RETRY_TIME_MAX, message::Message},
+    state::{Id, Topic},
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// JSON can make a text six times longer, and the notifications of a batch must stay within a target's 3 MiB.

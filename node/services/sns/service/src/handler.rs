@@ -18,7 +18,7 @@ use stator_aws::{
 };
 use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
 use stator_messaging::Messages;
-use stator_sns_api::{
+use stator_sns_model::api::{
     Operation,
     generated::{CONTENT_TYPE, SIGNING_NAME, StatorInspectTopicInput, errors},
     parse_request,

@@ -20,7 +20,7 @@ mod tests;
 
 pub use delivery::HttpClient;
 pub use signing::{Signer, SigningKey};
-pub use stator_sns_api::hosts::{AllowedHosts, HostPattern};
+pub use stator_sns_model::api::hosts::{AllowedHosts, HostPattern};
 
 use delivery::{Deliverer, Pusher};
 use prometheus_client::registry::Registry;

@@ -5,11 +5,13 @@ use parking_lot::Mutex;
 use stator_cluster::Deadline;
 use stator_messages::{Append, Appended, NewDelivery, NewMessage, Origin, Refusal};
 use stator_messaging::{Messages, MessagesError};
-use stator_sns_api::{
-    filter::{Budget, FilterInput, FilterPolicy},
-    message::Message,
+use stator_sns_model::{
+    api::{
+        filter::{Budget, FilterInput, FilterPolicy},
+        message::Message,
+    },
+    state::{Id, Protocol, Topic},
 };
-use stator_sns_state::{Id, Protocol, Topic};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The most topics whose parsed filter policies a node keeps.
@@ -130,7 +132,7 @@ impl Publisher {
     /// have an older one. So a request that has changed a topic must call this before it responds.
     pub async fn announce(&self, topic: Id, deadline: Deadline) -> Result<(), MessagesError> {
         let catalog = self.messages.tables.catalog();
-        let Some(topic) = catalog.section::<stator_sns_state::Topics>().with_id(topic) else { return Ok(()) };
+        let Some(topic) = catalog.section::<stator_sns_model::state::Topics>().with_id(topic) else { return Ok(()) };
         let (entity, settings) = (entities::entity(TOPIC, topic.id), entities::topic_settings(topic));
         match self.messages.configure(entity, settings, deadline).await {
             Err(MessagesError::Refused(Refusal::NoSuchEntity)) => Ok(()),

@@ -5,7 +5,7 @@ use ring::{
     rand::SystemRandom,
     signature::{RSA_PKCS1_SHA256, RsaKeyPair},
 };
-use stator_sns_api::notification::Sign;
+use stator_sns_model::api::notification::Sign;
 use std::sync::Arc;
 
 /// An RSA key. Its `Debug` output shows only the public key.

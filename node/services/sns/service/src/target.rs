@@ -11,11 +11,13 @@ use stator_environment::BoxFuture;
 use stator_item::Uuid;
 use stator_messaging::{Envelope, SendError, SendResults, Sender, Target, send_results};
 use stator_policy::{Action, Keys, Kind, Policy};
-use stator_sns_api::{
-    message::{self, Attribute, Message},
-    names,
+use stator_sns_model::{
+    api::{
+        message::{self, Attribute, Message},
+        names,
+    },
+    state::{Topic, Topics},
 };
-use stator_sns_state::{Topic, Topics};
 
 const PUBLISH: Action<'static> = Action { service: "sns", name: "Publish" };
 /// The size of one write. A batch may need several, because each of its messages can have 1,000 deliveries.

@@ -11,8 +11,10 @@ use fixture::{Cluster, arn, element};
 use stator_changelog::HOPS_MAX;
 use stator_messages::{DELIVERIES_MAX, NewMessage, Origin, WRITE_BYTES_MAX};
 use stator_messaging::{Envelope, SendError, Sender, Target};
-use stator_sns_api::message::{MESSAGE_BYTES_MAX, Message};
-use stator_sns_state::{Id, SUBSCRIPTIONS_MAX};
+use stator_sns_model::{
+    api::message::{MESSAGE_BYTES_MAX, Message},
+    state::{Id, SUBSCRIPTIONS_MAX},
+};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, wait_until};
 use std::time::Duration;

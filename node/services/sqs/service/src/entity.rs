@@ -4,7 +4,7 @@ use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_messages::{Append, Appended, EntityId, NewMessage, Refusal, Settings};
 use stator_messaging::{Messages, MessagesError};
-use stator_sqs_state::{Queue, Queues};
+use stator_sqs_model::state::{Queue, Queues};
 
 /// How often a send is attempted while the queue's definition keeps changing.
 pub(crate) const SEND_ATTEMPTS_MAX: usize = 4;

@@ -7,8 +7,10 @@ use stator_environment::BoxFuture;
 use stator_item::Uuid;
 use stator_messages::{Action, Appended, EntityId, NewMessage, Settlement, Stored};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, Targets};
-use stator_sqs_api::message::{Content, message_id};
-use stator_sqs_state::{DeadLetterInfo, QUEUE_KIND, Queue, Queues, Route};
+use stator_sqs_model::{
+    api::message::{Content, message_id},
+    state::{DeadLetterInfo, QUEUE_KIND, Queue, Queues, Route},
+};
 use std::{error::Error, time::Duration};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ use stator_gateway::{
     signed_service,
 };
 use stator_messaging::Messages;
-use stator_sqs_api::{Operation, SqsError};
+use stator_sqs_model::api::{Operation, SqsError};
 use std::borrow::Cow;
 use tokio_util::sync::CancellationToken;
 

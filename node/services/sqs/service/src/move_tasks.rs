@@ -20,8 +20,10 @@ use stator_messages::{
     Action, BATCH_MAX, Commit, DueTime, EntityId, Mode, NewDelivery, NewMessage, Refusal, Settings, Settlement, Stored,
 };
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, ReceiveOptions, Targets};
-use stator_sqs_api::{Operation, message::Content, queue_arn};
-use stator_sqs_state::{QUEUE_KIND, Queue, Queues, Route};
+use stator_sqs_model::{
+    api::{Operation, message::Content, queue_arn},
+    state::{QUEUE_KIND, Queue, Queues, Route},
+};
 use std::{collections::BTreeMap, time::Duration};
 
 const TASKS_KIND: u8 = 4;

@@ -12,11 +12,13 @@ use stator_messaging::{
     Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results, stop_after_refusals,
 };
 use stator_policy::{Action, Context, Kind, Policy};
-use stator_sqs_api::{
-    message::{Attribute, Content},
-    queue_name_of_arn,
+use stator_sqs_model::{
+    api::{
+        message::{Attribute, Content},
+        queue_name_of_arn,
+    },
+    state::{Queue, Queues},
 };
-use stator_sqs_state::{Queue, Queues};
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 /// The capacity of the cache of parsed policies, which is cleared when it is full.

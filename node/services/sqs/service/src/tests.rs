@@ -15,7 +15,7 @@ use stator_environment::BoxFuture;
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Peer, Probes, Service, Services};
 use stator_item::{TableId, Token};
 use stator_messaging::{Messages, Messaging};
-use stator_sqs_state::{Queue, Queues};
+use stator_sqs_model::state::{Queue, Queues};
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TestNodes, wait_until};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -69,7 +69,7 @@ async fn start(count: u64) -> TestNodes<Api> {
 }
 
 async fn start_with(count: u64, messaging_settings: stator_messaging::Settings) -> TestNodes<Api> {
-    stator_sqs_state::register();
+    stator_sqs_model::state::register();
     TestNodes::start(count, move |jobs, registry| {
         let mut messaging = Messaging::new(jobs, &messaging_settings);
         crate::start_jobs(&mut messaging, registry);

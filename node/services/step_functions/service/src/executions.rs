@@ -49,14 +49,15 @@ use prometheus_client::registry::Registry;
 use runner::{Command, Reply, Runners};
 use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
-use stator_cluster::{Deadline, PartitionClient};
+use stator_cluster::{Deadline, PartitionClient, system_tables::SystemItems};
 use stator_environment::Environment;
 use stator_messages::EntityId;
 use stator_messaging::{Messages, Messaging};
-use stator_step_functions_expressions::jsonata::Jsonata;
-use stator_step_functions_language::{Failure, Input, Json, TaskId};
-use stator_step_functions_state::{Machine, ResourceName, Revision, Workflows};
-use stator_system_tables::SystemItems;
+use stator_step_functions_model::{
+    expressions::jsonata::Jsonata,
+    language::{Failure, Input, Json, TaskId},
+    state::{Machine, ResourceName, Revision, Workflows},
+};
 use std::{sync::Arc, time::Duration};
 use token::TaskToken;
 
@@ -234,7 +235,11 @@ impl Executions {
     }
 
     fn not_found(&self, machine: &Machine, name: &str) -> Error {
-        Error::ExecutionDoesNotExist(stator_step_functions_api::arns::execution_arn(&self.owner(), &machine.name, name))
+        Error::ExecutionDoesNotExist(stator_step_functions_model::api::arns::execution_arn(
+            &self.owner(),
+            &machine.name,
+            name,
+        ))
     }
 }
 

@@ -20,7 +20,7 @@ use stator_gateway::{
     reply::{self, JSON_1_0},
     target,
 };
-use stator_step_functions_api::{
+use stator_step_functions_model::api::{
     Operation,
     generated::{SIGNING_NAME, errors},
     invalid, unsupported_operation,

@@ -20,7 +20,7 @@ use prometheus_client::{
 };
 use protocol::{CPU_TIME_MAX, MEMORY_BYTES_MAX};
 use serde_json::Value;
-use stator_step_functions_expressions::{
+use stator_step_functions_model::expressions::{
     ErrorKind,
     jsonata::{Failure, Jsonata, Request},
 };

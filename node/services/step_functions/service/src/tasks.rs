@@ -9,14 +9,14 @@ mod status_events;
 
 pub use gateway::GatewayTasks;
 pub use logs::{LogDestination, authorize_logging};
-pub use stator_step_functions_integrations::check;
+pub use stator_step_functions_model::integrations::check;
 pub use status_events::status_event;
 
 use serde_json::Value;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_messages::Origin;
-use stator_step_functions_language::{Event, Failure, Resource};
+use stator_step_functions_model::language::{Event, Failure, Resource};
 
 /// The service principal that the role of a state machine must trust.
 pub(crate) const SERVICE_PRINCIPAL: &str = "states.amazonaws.com";

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_archive::FileError;
+use stator_backup_model::archive::FileError;
 use stator_catalog::{StreamLabel, archive::WrappedKey};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_commands::{archive::BaseSnapshotFile, streams::shard_tail};

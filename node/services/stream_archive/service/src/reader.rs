@@ -5,7 +5,7 @@ use crate::{
     files::{Index, IndexEntry, Records, SegmentName, decode},
 };
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use stator_archive::{File, FileError};
+use stator_backup_model::archive::{File, FileError};
 use stator_backup_service::{Archive, ArchiveError, ChainKey, Store};
 use stator_changelog::{SequenceNumber, decode_record};
 use stator_commands::{

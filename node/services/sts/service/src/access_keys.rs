@@ -1,14 +1,16 @@
 //! The operations that involve no role: GetCallerIdentity, GetSessionToken and GetAccessKeyInfo.
 
-use crate::credentials::{issue, parent_key};
+use crate::{
+    api::generated::{
+        GetAccessKeyInfoRequest, GetAccessKeyInfoResponse, GetCallerIdentityResponse, GetSessionTokenRequest,
+        GetSessionTokenResponse, SIGNING_NAME,
+    },
+    credentials::{issue, parent_key},
+};
 use stator_aws::{Error, query::QueryError};
 use stator_gateway::{ANY_RESOURCE, Action, Call};
 use stator_iam::session::Principal;
 use stator_policy::Caller;
-use stator_sts_api::generated::{
-    GetAccessKeyInfoRequest, GetAccessKeyInfoResponse, GetCallerIdentityResponse, GetSessionTokenRequest,
-    GetSessionTokenResponse, SIGNING_NAME,
-};
 
 /// The default duration of a user's session.
 const USER_SECONDS: u64 = 12 * 3_600;

@@ -1,9 +1,12 @@
 //! AssumeRole.
 
-use crate::{credentials::parent_key, role_request::RoleRequest};
+use crate::{
+    api::generated::{AssumeRoleRequest, AssumeRoleResponse},
+    credentials::parent_key,
+    role_request::RoleRequest,
+};
 use stator_aws::query::QueryError;
 use stator_gateway::Call;
-use stator_sts_api::generated::{AssumeRoleRequest, AssumeRoleResponse};
 
 pub fn assume_role(call: &Call<'_>, input: AssumeRoleRequest) -> Result<AssumeRoleResponse, QueryError> {
     let mut request = RoleRequest::new(input.role_arn, input.role_session_name, input.duration_seconds);

@@ -1,10 +1,10 @@
 //! Issues the temporary credentials that STS operations return.
 
+use crate::api::generated::{Credentials, errors::PACKED_POLICY_TOO_LARGE};
 use serde_json::json;
 use stator_aws::{Error, model::Timestamp, query::QueryError};
 use stator_gateway::Call;
 use stator_iam::session::{ParentKey, Principal, Session, SessionKey, TOKEN_BYTES_MAX, TokenTooLarge};
-use stator_sts_api::generated::{Credentials, errors::PACKED_POLICY_TOO_LARGE};
 
 /// New credentials, and the size of their token.
 pub struct Issued {

@@ -1,6 +1,15 @@
 //! The STS API, whose requests are recognized by the service name in their signature.
 
-use crate::{access_keys, assume_role::assume_role, web_identity};
+use crate::{
+    access_keys,
+    api::{
+        Operation,
+        generated::{AssumeRoleRequest, AssumeRoleWithWebIdentityRequest, CONTENT_TYPE, SIGNING_NAME},
+        operation_of,
+    },
+    assume_role::assume_role,
+    web_identity,
+};
 use http::{HeaderValue, Response, request};
 use serde_json::{Map, Value};
 use stator_audit::truncate_text;
@@ -10,11 +19,6 @@ use stator_aws::{
 };
 use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
 use stator_oidc::Verifier;
-use stator_sts_api::{
-    Operation,
-    generated::{AssumeRoleRequest, AssumeRoleWithWebIdentityRequest, CONTENT_TYPE, SIGNING_NAME},
-    operation_of,
-};
 use std::borrow::Cow;
 
 const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);

@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod access_keys;
+pub mod api;
 mod assume_role;
 mod credentials;
 pub mod handler;

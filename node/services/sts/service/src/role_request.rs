@@ -2,7 +2,10 @@
 //!
 //! Source: IAM User Guide, "Pass session tags in AWS STS" and "Monitor and control actions taken with assumed roles".
 
-use crate::credentials::{Issued, issue};
+use crate::{
+    api::generated::{AssumedRoleUser, PolicyDescriptorType, SIGNING_NAME, errors::MALFORMED_POLICY_DOCUMENT},
+    credentials::{Issued, issue},
+};
 use stator_aws::{Error, query::QueryError, tags::is_tag_text};
 use stator_gateway::{Action, Call, Keys};
 use stator_iam::{
@@ -10,9 +13,6 @@ use stator_iam::{
     session::{ParentKey, Principal, RoleSession},
 };
 use stator_policy::{Caller, Kind, Policy};
-use stator_sts_api::generated::{
-    AssumedRoleUser, PolicyDescriptorType, SIGNING_NAME, errors::MALFORMED_POLICY_DOCUMENT,
-};
 
 /// The default duration of a role session, and the maximum for a session that another role session creates.
 const HOUR_SECONDS: u64 = 3_600;

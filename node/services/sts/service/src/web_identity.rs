@@ -2,16 +2,18 @@
 //!
 //! Source: IAM User Guide, "OIDC federation" and "Available keys for AWS OIDC federation".
 
-use crate::role_request::RoleRequest;
+use crate::{
+    api::generated::{
+        AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse,
+        errors::{EXPIRED_TOKEN, IDP_COMMUNICATION_ERROR, INVALID_IDENTITY_TOKEN},
+    },
+    role_request::RoleRequest,
+};
 use serde_json::Value;
 use stator_aws::{Error, query::QueryError};
 use stator_gateway::Call;
 use stator_iam::{Iam, session::WebIdentity};
 use stator_oidc::{Claims, Token, TokenError, Verifier};
-use stator_sts_api::generated::{
-    AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse,
-    errors::{EXPIRED_TOKEN, IDP_COMMUNICATION_ERROR, INVALID_IDENTITY_TOKEN},
-};
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 /// The claim with the session tags. Issuers that cannot nest claims use it as a prefix.

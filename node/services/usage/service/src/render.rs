@@ -1,7 +1,7 @@
 //! Renders a report for `stator usage`, as tables or as JSON.
 
 use serde_json::{Value, json};
-use stator_admin_common::text;
+use stator_cluster::admin::text;
 use stator_proto::usage::{GetUsageReply, Period, Prices, ResourceType, Row};
 
 /// The CLI's functions that print a line, and a table with headings.

@@ -9,8 +9,8 @@ use crate::{
 use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message;
-use stator_admin_common::{RpcResult, text};
 use stator_catalog::{Catalog, TableStatus};
+use stator_cluster::admin::{RpcResult, text};
 use stator_environment::Service;
 use stator_item::{NodeId, PartitionId};
 use stator_proto::usage::{

@@ -6,11 +6,10 @@
 use crate::periods::expiry_ms;
 use prost::Message;
 use stator_catalog::SystemTable;
-use stator_cluster::{Consistency, Deadline, Node};
+use stator_cluster::{Consistency, Deadline, Node, system_tables::SystemItems};
 use stator_expression::RangeCondition;
 use stator_item::{Item, Number, TableId, Value};
 use stator_proto::usage::{Period, Record};
-use stator_system_tables::SystemItems;
 use std::{ops::Range, sync::Arc};
 use tonic::Status;
 
@@ -57,7 +56,7 @@ pub(crate) async fn scan(
         let page = items.query(table, period.as_str_name(), position, PAGE_ITEMS_MAX, Consistency::Strong, deadline);
         let page = page.await.map_err(|error| {
             let message = format!("cannot read the stored usage ({error}): try again, or choose a shorter time range");
-            stator_admin_common::unavailable(node, message)
+            stator_cluster::admin::unavailable(node, message)
         })?;
         for item in &page.items {
             let record = match item.get(RECORD) {

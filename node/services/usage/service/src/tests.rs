@@ -171,7 +171,8 @@ fn report_selects_stored_hours_and_days_which_have_a_time_to_live() {
         assert!(table.time_to_live.is_some());
         let items = store::items(node);
         let page = items.query(table.id, "DAY", (None, None), 1, Consistency::Strong, node.deadline(TIMEOUT)).await;
-        let expires = stator_system_tables::number(&page.expect("the read should work").items[0], SystemTable::EXPIRES);
+        let expires =
+            stator_cluster::system_tables::number(&page.expect("the read should work").items[0], SystemTable::EXPIRES);
         assert_eq!(expires, Some((today_ms + 101 * DAY_MS) / 1_000));
     });
 }

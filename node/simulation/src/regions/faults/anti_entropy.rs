@@ -21,7 +21,7 @@ use stator_commands::{
     global_indexes::Backfill,
     regions::{DescribeRegionFeeds, MoveRegionFeed},
 };
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::KeyPart;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -13,7 +13,7 @@ use crate::{
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, RegionChange, ResourcePolicyChange};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_global_tables_service::Message;
 use stator_item::{KeyPart, RegionId, Token};
 use std::{sync::Arc, time::Duration};

@@ -14,7 +14,7 @@ use crate::{
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, Resizes};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_global_tables_service::{Answer, Message, backlogs};
 use stator_item::{KeyPart, Token};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

@@ -17,7 +17,7 @@ use stator_catalog::{
     archive::{ArchiveChange, RestoreChange},
     loading::{self, Build, BuildChange},
 };
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::{Direction, Family, KeyRange};
 use stator_item::{IndexNumber, NodeId, TableId};
 use std::{ops::ControlFlow, sync::Arc};

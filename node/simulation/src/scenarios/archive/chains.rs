@@ -16,11 +16,11 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::json;
-use stator_archive::Folder;
 use stator_assembly::AllSettings;
+use stator_backup_model::archive::Folder;
 use stator_backup_service::Settings;
 use stator_catalog::archive::{ArchiveChange, BackupState, ChainChange, ChainState, DAY_MS};
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::Objects;
 use stator_workloads::{
     Answer,

@@ -16,8 +16,8 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_backup_state::BackupCatalog;
-use stator_dynamodb_api::Operation as Api;
+use stator_backup_model::state::BackupCatalog;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::Objects;
 use stator_workloads::Item;
 use std::time::Duration;

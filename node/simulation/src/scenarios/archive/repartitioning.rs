@@ -14,7 +14,7 @@ use stator_catalog::{
     loading::Layout,
 };
 use stator_commands::archive::DescribeArchive;
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_item::{KeyPart, Token};
 
 const SOURCE: &str = "upper";

@@ -11,10 +11,10 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::json;
-use stator_archive::{LogEnd, PartitionRange, layout::LEASE};
+use stator_backup_model::archive::{LogEnd, PartitionRange, layout::LEASE};
 use stator_backup_service::{RestoreTarget, Settings, has_diverged};
 use stator_catalog::resize::Resizes;
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::{Objects, Service};
 use stator_item::{PartitionId, Token};
 use stator_workloads::{

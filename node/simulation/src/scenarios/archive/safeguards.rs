@@ -11,10 +11,10 @@ use crate::scenarios::{
     context::{ScenarioContext, TABLE_NODES},
 };
 use serde_json::json;
-use stator_archive::layout::LEASE;
+use stator_backup_model::archive::layout::LEASE;
 use stator_backup_service::Settings;
 use stator_catalog::archive::DAY_MS;
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::Objects;
 use stator_workloads::{
     Operation,

@@ -13,7 +13,7 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::json;
-use stator_archive::{Folder, ItemChange, Keyring, Manifest, Segment, encode_changes};
+use stator_backup_model::archive::{Folder, ItemChange, Keyring, Manifest, Segment, encode_changes};
 use stator_backup_service::{ChainKey, Settings, Store, has_diverged};
 use stator_catalog::{
     JobId,
@@ -21,7 +21,7 @@ use stator_catalog::{
 };
 use stator_cluster::Consistency;
 use stator_commands::archive::{LogProgress, ReadChanges};
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_item::{KeyPosition, PartitionId, Token};
 use stator_workloads::backup_wire::BackupCall;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -255,7 +255,8 @@ async fn store_foreign_segment(
         _ => {
             let file =
                 files.store.write_file(label.clone(), files.key.clone(), move |out| encode_changes(&changes, out));
-            return Ok(label + &stator_archive::File::from(&file.await.map_err(|error| error.to_string())?).sha256);
+            return Ok(label
+                + &stator_backup_model::archive::File::from(&file.await.map_err(|error| error.to_string())?).sha256);
         }
     };
     files.store.objects.put(&key, "nothing".into()).await.map(|_| key).map_err(|error| error.to_string())

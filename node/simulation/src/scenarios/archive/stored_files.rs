@@ -14,12 +14,12 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::json;
-use stator_archive::{BackupLabel, Folder, Manifest};
+use stator_backup_model::archive::{BackupLabel, Folder, Manifest};
 use stator_catalog::{
     JobId, TableDescription,
     archive::{BackupState, Chain, ChainId, ChainState, DAY_MS},
 };
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::Objects;
 use stator_workloads::backup_wire::{BackupCall, RestoreSource};
 use std::time::Duration;

@@ -17,7 +17,7 @@ use stator_catalog::{
     Change,
     encryption::{EncryptedNodes, EncryptionReport, EncryptionStatus},
 };
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_dynamodb_service::tail::TailFrom;
 use stator_environment::Objects;
 use stator_item::Token;

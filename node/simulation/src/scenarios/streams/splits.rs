@@ -8,7 +8,7 @@ use crate::scenarios::{
 };
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, Resizes};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_dynamodb_service::tail::{Tail, TailDeps, TailError, TailFrom};
 use stator_item::{NodeId, Token};
 use std::{cell::Cell, collections::BTreeMap, time::Duration};

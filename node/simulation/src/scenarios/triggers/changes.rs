@@ -15,9 +15,9 @@ use serde_json::json;
 use stator_catalog::{Change, MappingId, ResourcePolicyChange, StartingPosition::TrimHorizon};
 use stator_cluster::Consistency;
 use stator_commands::triggers::{TriggerChange, TriggerPosition};
-use stator_dynamodb_api::Operation;
+use stator_dynamodb_model::api::Operation;
 use stator_item::Token;
-use stator_lambda_state::{
+use stator_lambda_model::state::{
     FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
     LoggingConfig, MappingSettings, ProcessingResult, UploadedCode,
 };

@@ -13,7 +13,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, ResourcePolicyChange, StartingPosition::TrimHorizon};
-use stator_lambda_state::{Destination, MappingSettings, ProcessingResult};
+use stator_lambda_model::state::{Destination, MappingSettings, ProcessingResult};
 use std::time::Duration;
 use tokio::time::sleep;
 

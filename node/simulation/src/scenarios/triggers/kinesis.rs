@@ -18,7 +18,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, MappingId};
 use stator_cluster::Node;
-use stator_lambda_state::{
+use stator_lambda_model::state::{
     Destination, KinesisMapping, KinesisMappingChange, KinesisStart, LambdaCatalog, MappingSettings, ProcessingResult,
     kinesis_source,
 };

@@ -12,7 +12,7 @@ use crate::{
 };
 use stator_catalog::StartingPosition::TrimHorizon;
 use stator_item::NodeId;
-use stator_lambda_state::MappingSettings;
+use stator_lambda_model::state::MappingSettings;
 use std::time::Duration;
 use tokio::time::sleep;
 

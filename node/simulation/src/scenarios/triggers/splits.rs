@@ -14,7 +14,7 @@ use crate::{
 };
 use stator_catalog::{Catalog, Resizes, StartingPosition};
 use stator_item::{KeyPart, Token};
-use stator_lambda_state::{MappingChange, MappingSettings};
+use stator_lambda_model::state::{MappingChange, MappingSettings};
 use stator_partition::cursors;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use super::{DaxServer, EMPTY_REPLY, GET, NOT_AUTHORIZED, SECRET, authorization, 
 use serde_json::json;
 use stator_catalog::Secret;
 use stator_cluster::Tables;
-use stator_dax_protocol::write_text;
+use stator_dax_model::protocol::write_text;
 use stator_environment::{Clock, SystemClock};
 use stator_gateway::Settings;
 use stator_iam::{

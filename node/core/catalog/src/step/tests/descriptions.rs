@@ -1,8 +1,10 @@
 //! Tests that a new table's description matches the request, and that an update changes only the specified fields.
 
 use super::*;
-use crate::OnDemandLimit::{Units, Unlimited};
-use crate::step::table_update::provisioned;
+use crate::{
+    OnDemandLimit::{Units, Unlimited},
+    step::table_update::provisioned,
+};
 use stator_item::IndexNumber;
 
 pub(super) fn limits(read_units_max: Option<u64>, write_units_max: Option<u64>) -> Option<OnDemandThroughput> {

@@ -1,12 +1,16 @@
 //! Parses one predicate of a condition: a comparison, `BETWEEN`, `IN` or a function call.
 
-use crate::error::{Kind, Problem};
-use crate::evaluate::size;
-use crate::lexer::TokenKind;
-use crate::parser::{ParseResult, Parser};
-use crate::plan::condition::{Comparator, Operand, Test, ValueType};
-use crate::plan::condition_builder::ConditionBuilder;
-use crate::plan::path::Path;
+use crate::{
+    error::{Kind, Problem},
+    evaluate::size,
+    lexer::TokenKind,
+    parser::{ParseResult, Parser},
+    plan::{
+        condition::{Comparator, Operand, Test, ValueType},
+        condition_builder::ConditionBuilder,
+        path::Path,
+    },
+};
 use stator_item::{Number, Value};
 
 const SIZE: &str = "size";

@@ -1,10 +1,12 @@
 //! Tests of how backup chains start and advance, retain the change log, and keep a partition from quiescing.
 
 use super::*;
-use crate::parts::{Merge, Part};
-use crate::test_helpers::{
-    assert_needs_table, assert_refused_after_close, changes_nothing, halves, send_write, send_writes, write_all,
-    write_at,
+use crate::{
+    parts::{Merge, Part},
+    test_helpers::{
+        assert_needs_table, assert_refused_after_close, changes_nothing, halves, send_write, send_writes, write_all,
+        write_at,
+    },
 };
 use stator_commands::{
     Close,

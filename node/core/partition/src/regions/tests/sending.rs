@@ -1,9 +1,8 @@
 //! Tests which items a partition sends to each other region, and the progress that it saves for that region.
 
 use super::{helpers::*, *};
-use crate::regions::feeds::LOG_BYTES_MAX;
 use crate::{
-    regions::feeds::RegionCursor,
+    regions::feeds::{LOG_BYTES_MAX, RegionCursor},
     test_helpers::{
         ask, assert_needs_table, assert_refused_after_close, changes_nothing, halves, is_invalid, long_key, long_keyed,
         middle_of_three, own_rows, row_key_of, send_write, send_writes, write_all, write_at,

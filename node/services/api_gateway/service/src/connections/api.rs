@@ -5,7 +5,7 @@
 use super::{CallError, ConnectionId, Connections, Operation};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
-use stator_api_gateway_state::Apis;
+use stator_api_gateway_model::state::Apis;
 use stator_aws::{Error, ErrorResponse, arn::Owner};
 use stator_catalog::Catalog;
 use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, Keys, ReplyBody, Service, signed_service};

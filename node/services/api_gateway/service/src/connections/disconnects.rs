@@ -6,10 +6,9 @@ use crate::serve::authorized_target;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use stator_catalog::SystemTable;
-use stator_cluster::{Consistency, Deadline};
+use stator_cluster::{Consistency, Deadline, system_tables::text};
 use stator_item::{Item, NodeId, TableId, Value};
 use stator_lambda_service::HttpEvent;
-use stator_system_tables::text;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering::SeqCst},

@@ -1,20 +1,24 @@
 //! Failure detection and `$disconnect` on real nodes with Lambda's queue, under random faults.
 
 use super::*;
-use crate::faults::{Fault, NODES, for_each_seed, heal, random_ms};
-use stator_api_gateway_listener::{Budget, websocket::SocketLimits};
-use stator_api_gateway_protocol::{Request, RequestMetadata};
-use stator_api_gateway_state::{Api, ApiChange, ApiKind, Stage, Transaction};
+use crate::{
+    faults::{Fault, NODES, for_each_seed, heal, random_ms},
+    listener::{Budget, websocket::SocketLimits},
+};
+use stator_api_gateway_model::{
+    protocol::{Request, RequestMetadata},
+    state::{Api, ApiChange, ApiKind, Stage, Transaction},
+};
 use stator_catalog::{Change, SystemTable};
 use stator_cluster::Consistency;
 use stator_environment::Random;
 use stator_functions::{
     Deployment, Invocation, InvocationResult, Outcome, ProvisionedCount, ProvisionedTarget, RunError,
 };
-use stator_lambda_service::{FunctionRunner, FunctionsDeps, JobSettings};
-use stator_lambda_state::{
+use stator_lambda_model::state::{
     FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig, UploadedCode,
 };
+use stator_lambda_service::{FunctionRunner, FunctionsDeps, JobSettings};
 use stator_messaging::Messaging;
 use stator_objects::MemoryBuckets;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
@@ -121,7 +125,7 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Cluster {
-        stator_lambda_state::register();
+        stator_lambda_model::state::register();
         let history = Arc::new(History::default());
         let runner = history.clone();
         let nodes = TestNodes::start(3, move |jobs, registry| {

@@ -5,9 +5,9 @@
 //! has already closed its sockets.
 
 use super::{CallError, Connections, Message};
+use crate::listener::websocket::Close;
 use futures::future::join_all;
-use stator_api_gateway_listener::websocket::Close;
-use stator_api_gateway_state::Apis;
+use stator_api_gateway_model::state::Apis;
 use stator_catalog::{AcceleratorView, NodeState};
 use stator_cluster::peer_silence;
 use stator_item::NodeId;

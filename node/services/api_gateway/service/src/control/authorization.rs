@@ -5,7 +5,7 @@
 
 use super::{SIGNING_NAME, resource::ResourcePath};
 use serde::Deserialize;
-use stator_api_gateway_state::{
+use stator_api_gateway_model::state::{
     Api, ApiKind, Apis, ControlError, Definition, PlanStage, StringMap, Transaction, Write,
 };
 use stator_aws::Error;
@@ -271,7 +271,7 @@ fn roles_with_stage_variables(definition: &Definition) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_api_gateway_state::{Deployment, Document, Integration, Stage};
+    use stator_api_gateway_model::state::{Deployment, Document, Integration, Stage};
 
     /// Edits a deployed API with two integrations, each of which has a role named like itself.
     fn effects(edit: fn(&mut Api)) -> Effects {

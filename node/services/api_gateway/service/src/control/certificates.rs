@@ -1,9 +1,9 @@
 //! Checks custom domains against the certificates and distributions, which are in other sections of the catalog.
 
-use stator_acm_state::{Certificates, Status};
-use stator_api_gateway_state::{Apis, ControlError, Write};
+use stator_acm_service::state::{Certificates, Status};
+use stator_api_gateway_model::state::{Apis, ControlError, Write};
 use stator_catalog::Catalog;
-use stator_cloudfront_state::Distributions;
+use stator_cloudfront_model::state::Distributions;
 
 /// Fails unless each certificate that `writes` newly assign is issued and covers its domain. Unchanged ones are not
 /// checked, so that mappings can still change after a certificate has expired. Also fails if a domain is an alias.

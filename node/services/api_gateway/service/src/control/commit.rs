@@ -12,11 +12,10 @@ use super::{
 };
 use crate::limits::get_usage;
 use http::Method;
-use stator_api_gateway_state::{ApiChange, ApiRefusal, Apis, ControlError, Transaction};
+use stator_api_gateway_model::state::{ApiChange, ApiRefusal, Apis, ControlError, Transaction};
 use stator_aws::{Error, ErrorResponse, model::Output, rest::Response};
-use stator_cluster::ChangeError;
+use stator_cluster::{ChangeError, system_tables::SystemItems};
 use stator_gateway::{Call, Gateway, PublicService, RequestMemory};
-use stator_system_tables::SystemItems;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -97,7 +96,7 @@ impl Execution {
         let refuse = |error: ControlError| self.input.error(error);
         let response = self.input.execute(&mut transaction)?;
         let change = transaction.change(self.is_deletion).map_err(refuse)?;
-        transaction.written_apis().try_for_each(stator_api_gateway_protocol::validate).map_err(refuse)?;
+        transaction.written_apis().try_for_each(stator_api_gateway_model::protocol::validate).map_err(refuse)?;
         let writes = change.as_ref().map_or(&[][..], |change| &change.writes[..]);
         let effects = Effects::of(&transaction, writes).map_err(refuse)?;
         Ok((response, change, effects))

@@ -15,12 +15,12 @@ use crate::DataPlane;
 use http::{Response, request};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use stator_api_gateway_state::{ApiKind, Apis, ControlError, StoredApi};
+use stator_api_gateway_model::state::{ApiKind, Apis, ControlError, StoredApi};
 use stator_aws::{Error, ErrorResponse};
 use stator_gateway::{
     Action, Allowlist, Call, Category, ErrorReply, Gateway, Handler, PublicService, ReplyBody, Service, reply, target,
 };
-use stator_lambda_state::{FunctionUrl, LambdaCatalog};
+use stator_lambda_model::state::{FunctionUrl, LambdaCatalog};
 use std::{
     borrow::Cow,
     sync::{Arc, OnceLock, Weak},
@@ -207,7 +207,7 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ErrorResponse> {
 }
 
 fn to_response(error: ControlError) -> ErrorResponse {
-    stator_api_gateway_v1_api::Error::from(error).into()
+    stator_api_gateway_model::v1::Error::from(error).into()
 }
 
 fn bad_request(message: impl Into<String>) -> ErrorResponse {

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use http::{header::ACCEPT, request};
-use stator_api_gateway_state::{ControlError, Transaction};
-use stator_api_gateway_v1_api as v1;
-use stator_api_gateway_v2_api as v2;
+use stator_api_gateway_model::{
+    state::{ControlError, Transaction},
+    v1, v2,
+};
 use stator_aws::{
     ErrorResponse, memory,
     model::Input as _,

@@ -1,7 +1,7 @@
 //! The IAM resource of a request: `arn:aws:apigateway:REGION::PATH`.
 
 use percent_encoding::percent_decode_str;
-use stator_api_gateway_state::{Apis, ControlError, StringMap};
+use stator_api_gateway_model::state::{Apis, ControlError, StringMap};
 
 /// The path of a request in a canonical form, so that another spelling cannot evade a `Deny` statement.
 pub(super) struct ResourcePath {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::faults::{Fault, for_each_seed, heal, random_ms};
 use parking_lot::Mutex;
-use stator_api_gateway_state::{ApiChange, Quota, QuotaPeriod, Write};
+use stator_api_gateway_model::state::{ApiChange, Quota, QuotaPeriod, Write};
 use stator_environment::Random;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
 use tokio::time::{Instant, sleep};

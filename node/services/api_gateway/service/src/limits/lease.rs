@@ -2,7 +2,7 @@
 
 use super::store::{ItemId, Store};
 use parking_lot::{Mutex, RwLock};
-use stator_api_gateway_protocol::GatewayError;
+use stator_api_gateway_model::protocol::GatewayError;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A lease takes less than 512 bytes, so a full map takes less than 32 MiB.

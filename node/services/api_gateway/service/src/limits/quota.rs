@@ -7,8 +7,10 @@ use super::{
     lease::Lease,
     store::{Counters, DAY_MS, ItemId, RETENTION_DAYS, UPDATE_TIMEOUT, UpdateError},
 };
-use stator_api_gateway_protocol::GatewayError;
-use stator_api_gateway_state::{Quota, QuotaPeriod};
+use stator_api_gateway_model::{
+    protocol::GatewayError,
+    state::{Quota, QuotaPeriod},
+};
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use time::OffsetDateTime;
 

@@ -4,14 +4,15 @@ use super::{
     quota::{item_id, period, usage},
     store::{self, Counters, DAY_MS, TABLE},
 };
-use stator_api_gateway_state::{ControlError, Quota, Transaction};
-use stator_api_gateway_v1_api::{
-    Error,
-    generated::{GetUsageRequest, Usage},
+use stator_api_gateway_model::{
+    state::{ControlError, Quota, Transaction},
+    v1::{
+        Error,
+        generated::{GetUsageRequest, Usage},
+    },
 };
 use stator_aws::pagination;
-use stator_cluster::Deadline;
-use stator_system_tables::SystemItems;
+use stator_cluster::{Deadline, system_tables::SystemItems};
 use std::collections::BTreeMap;
 use time::{Date, macros::format_description};
 

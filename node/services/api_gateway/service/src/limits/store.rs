@@ -2,11 +2,13 @@
 
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::SystemTable;
-use stator_cluster::Deadline;
+use stator_cluster::{
+    Deadline,
+    system_tables::{SystemItems, number},
+};
 use stator_environment::Environment;
 use stator_expression::{Comparator, Condition, Operand, Path, Test};
 use stator_item::{Item, Number, TableId, Value};
-use stator_system_tables::{SystemItems, number};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
 

@@ -2,8 +2,10 @@
 
 use super::{store::DAY_MS, *};
 use futures::future::join_all;
-use stator_api_gateway_state::{ApiChange, Quota, QuotaPeriod, RouteSettings, Transaction, Write};
-use stator_api_gateway_v1_api::generated::GetUsageRequest;
+use stator_api_gateway_model::{
+    state::{ApiChange, Quota, QuotaPeriod, RouteSettings, Transaction, Write},
+    v1::generated::GetUsageRequest,
+};
 use stator_catalog::{Catalog, Change, TableDescription, testing};
 use stator_cluster::{Deadline, Tables};
 use stator_commands::{Refusal, Reply};
@@ -79,7 +81,7 @@ fn assert_near(actual: usize, expected: usize) {
 }
 
 fn run(plan: UsagePlan, test: impl AsyncFnOnce(Cluster)) {
-    stator_api_gateway_state::register();
+    stator_api_gateway_model::state::register();
     simulate(1, async {
         let fake = FakeCluster::with_partitions(Arc::<SlowPartitions>::default());
         for number in 2..=3 {

@@ -3,8 +3,7 @@
 //! governor 0.10 does not fit: it cannot take a token back, and the level of the shared bucket is stored in a table.
 
 use super::{lease::Lease, store::Counters};
-use stator_api_gateway_protocol::GatewayError;
-use stator_api_gateway_state::Throttle;
+use stator_api_gateway_model::{protocol::GatewayError, state::Throttle};
 use std::{sync::Arc, time::Duration};
 
 /// The wait for a renewal, after which requests use the node's share of the limit.

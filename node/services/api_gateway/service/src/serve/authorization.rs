@@ -9,12 +9,12 @@ use super::{
     pipeline::{Call, RoutedCall},
     request_body_error,
 };
+use crate::listener::{Body, Upstream};
 use bytes::Bytes;
 use http::{Uri, header, request::Parts};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use serde::Serialize;
-use stator_api_gateway_listener::{Body, Upstream};
-use stator_api_gateway_protocol::{
+use stator_api_gateway_model::protocol::{
     Context, GatewayError, StageContext,
     authorizer::{AuthorizerResponse, JwtAuthorizer, JwtClaims},
     context::IamIdentity,

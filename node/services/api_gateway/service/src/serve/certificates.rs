@@ -3,7 +3,7 @@
 use super::DataPlane;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, sign::SingleCertAndKey};
-use stator_acm_state::{Certificate, Certificates};
+use stator_acm_service::state::{Certificate, Certificates};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The ACM certificates of the public listener.

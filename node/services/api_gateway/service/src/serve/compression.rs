@@ -3,14 +3,14 @@
 //! Source: API Gateway Developer Guide, "Payload compression for REST APIs in API Gateway".
 
 use super::{BODY_BYTES_MAX, Result, cpu_pool::INLINE_BYTES_MAX, pipeline::Call, unavailable};
+use crate::listener::Body;
 use bytes::Bytes;
 use flate2::{
     Compression,
     bufread::{GzEncoder, MultiGzDecoder, ZlibDecoder, ZlibEncoder},
 };
 use http::{HeaderValue, Response, StatusCode, header};
-use stator_api_gateway_listener::Body;
-use stator_api_gateway_protocol::{GatewayError, Request};
+use stator_api_gateway_model::protocol::{GatewayError, Request};
 use stator_gateway::reply::ReplyEncoding;
 use std::io::Read;
 

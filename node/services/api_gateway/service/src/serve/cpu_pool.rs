@@ -2,7 +2,7 @@
 //! delay other requests.
 
 use super::{Result, endpoints::CompiledStage, unavailable};
-use stator_api_gateway_protocol::{Context, EndpointKind, definition::CompiledRoute};
+use stator_api_gateway_model::protocol::{Context, EndpointKind, definition::CompiledRoute};
 use stator_environment::Environment;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;

@@ -5,16 +5,16 @@
 
 use super::{Result, metrics::RouteMetrics, misconfigured, unavailable};
 use parking_lot::RwLock;
-use stator_api_gateway_protocol::{
-    CompiledDefinition, EndpointKind, GatewayError, Request, StageContext, access_log::LogFormat, cors::CorsPolicy,
-    router::select_stage, size::parsed_bytes,
-};
-use stator_api_gateway_state::{
-    AccessLog, ApiKind, Apis, ControlError, Cors, DEFAULT, Definition, Document, Stage, StoredApi,
+use stator_api_gateway_model::{
+    protocol::{
+        CompiledDefinition, EndpointKind, GatewayError, Request, StageContext, access_log::LogFormat, cors::CorsPolicy,
+        router::select_stage, size::parsed_bytes,
+    },
+    state::{AccessLog, ApiKind, Apis, ControlError, Cors, DEFAULT, Definition, Document, Stage, StoredApi},
 };
 use stator_aws::arn::Owner;
 use stator_gateway::{Gateway, Keys};
-use stator_lambda_state::{FunctionUrl, LambdaCatalog};
+use stator_lambda_model::state::{FunctionUrl, LambdaCatalog};
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
@@ -326,7 +326,7 @@ fn compile_url(url: &FunctionUrl, owner: Owner) -> Result<CompiledStage, Control
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_api_gateway_state::ApiSettings;
+    use stator_api_gateway_model::state::ApiSettings;
 
     fn compile(settings: ApiSettings, stage: Stage, previous: Option<&CompiledApi>) -> CompiledApi {
         let stored = StoredApi {

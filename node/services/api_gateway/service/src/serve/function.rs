@@ -1,15 +1,17 @@
 //! Invokes functions, for Lambda integrations and function URLs.
 
 use super::{Result, SERVICE_PRINCIPAL, SESSION_NAME, cpu_pool::INLINE_BYTES_MAX, pipeline::Call};
+use crate::listener::{Body, BodyError};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{HeaderValue, Response, header};
-use stator_api_gateway_listener::{Body, BodyError};
-use stator_api_gateway_protocol::{
-    Context, EndpointKind, GatewayError, event,
-    response::{self, PRELUDE_CONTENT_TYPE, Prelude},
+use stator_api_gateway_model::{
+    protocol::{
+        Context, EndpointKind, GatewayError, event,
+        response::{self, PRELUDE_CONTENT_TYPE, Prelude},
+    },
+    state::PayloadFormat,
 };
-use stator_api_gateway_state::PayloadFormat;
 use stator_environment::Environment;
 use stator_lambda_service::{Functions, HttpEvent, HttpInvokeError, HttpOutput, HttpStream, HttpTarget};
 use std::{sync::Arc, time::Duration};

@@ -9,13 +9,15 @@ use super::{
     pipeline::{Call, Recorder},
     request_body_error, unavailable,
 };
+use crate::listener::Body;
 use http::Response;
-use stator_api_gateway_listener::Body;
-use stator_api_gateway_protocol::{Context, GatewayError};
-use stator_api_gateway_state::{DEFAULT, PayloadFormat};
+use stator_api_gateway_model::{
+    protocol::{Context, GatewayError},
+    state::{DEFAULT, PayloadFormat},
+};
 use stator_gateway::PublicCaller;
+use stator_lambda_model::state::FunctionUrl;
 use stator_lambda_service::HttpTarget;
-use stator_lambda_state::FunctionUrl;
 use std::time::Duration;
 
 /// Lambda's quota for an event.

@@ -2,9 +2,11 @@
 
 use super::{DataPlane, Result};
 use http::header;
-use stator_api_gateway_protocol::{GatewayError, Request, domain::select_mapping};
-use stator_api_gateway_state::{Apis, Domain};
-use stator_cloudfront_state::distribution_for_alias;
+use stator_api_gateway_model::{
+    protocol::{GatewayError, Request, domain::select_mapping},
+    state::{Apis, Domain},
+};
+use stator_cloudfront_model::state::distribution_for_alias;
 use stator_gateway::PublicService;
 use std::sync::Arc;
 

@@ -7,10 +7,10 @@ use super::{
     pipeline::{Call, RoutedCall},
     request_body_error, unavailable,
 };
+use crate::listener::{Body, BodyError, UpstreamError};
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode};
-use stator_api_gateway_listener::{Body, BodyError, UpstreamError};
-use stator_api_gateway_protocol::{
+use stator_api_gateway_model::protocol::{
     Context, GatewayError, StageContext,
     integration::{ActionRequest, AwsService, BackendRequest, MappingState},
     mapping::FUNCTION_ERROR,

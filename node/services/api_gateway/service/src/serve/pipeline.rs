@@ -6,17 +6,18 @@ use super::{
     endpoints::{CompiledStage, NO_ROUTE},
     request_body_error, unavailable,
 };
-use crate::limits::LimitedRequest;
+use crate::{limits::LimitedRequest, listener::Body};
 use http::{HeaderValue, Response};
-use stator_api_gateway_listener::Body;
-use stator_api_gateway_protocol::{
-    Context, EndpointKind, GatewayError,
-    authorizer::AuthorizerResponse,
-    context::ApiKeyIdentity,
-    definition::{Authorization, CompiledRoute},
-    request::X_API_KEY,
+use stator_api_gateway_model::{
+    protocol::{
+        Context, EndpointKind, GatewayError,
+        authorizer::AuthorizerResponse,
+        context::ApiKeyIdentity,
+        definition::{Authorization, CompiledRoute},
+        request::X_API_KEY,
+    },
+    state::{Apis, AuthorizationType, Route},
 };
-use stator_api_gateway_state::{Apis, AuthorizationType, Route};
 use std::sync::Arc;
 
 /// The status that AWS logs if the client disconnects before the response.

@@ -2,11 +2,11 @@
 //! redirected to HTTPS.
 
 use super::DataPlane;
+use crate::listener::{Body, Handler, Request};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode, header, request::Parts};
-use stator_acm_state::Certificates;
-use stator_api_gateway_listener::{Body, Handler, Request};
-use stator_api_gateway_protocol::{EndpointKind, GatewayError};
+use stator_acm_service::state::Certificates;
+use stator_api_gateway_model::protocol::{EndpointKind, GatewayError};
 use stator_gateway::PublicEndpoint;
 use std::sync::Arc;
 

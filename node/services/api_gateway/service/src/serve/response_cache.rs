@@ -6,11 +6,13 @@ use super::{
     Result,
     pipeline::{Call, RoutedCall},
 };
+use crate::listener::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
-use stator_api_gateway_listener::Body;
-use stator_api_gateway_protocol::{Context, policy::INVOKE};
-use stator_api_gateway_state::{Route, Stage};
+use stator_api_gateway_model::{
+    protocol::{Context, policy::INVOKE},
+    state::{Route, Stage},
+};
 use stator_policy::Action;
 use std::{sync::Arc, time::Duration};
 
@@ -142,7 +144,7 @@ fn cacheable_copy(response: &Response<Body>) -> Option<(Response<Bytes>, usize)>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_api_gateway_state::RouteSettings;
+    use stator_api_gateway_model::state::RouteSettings;
 
     #[test]
     fn find_on_an_any_route_caches_only_get_unless_a_setting_names_the_method() {

@@ -8,23 +8,27 @@ use super::{
     pipeline::{Call, Recorder, RoutedCall},
     request_body_error, unavailable,
 };
-use crate::connections::{
-    BODY_BYTES_MAX, Connection, Disconnect, MANAGE_CONNECTIONS, ManagementRequest, Registration, error_response,
+use crate::{
+    connections::{
+        BODY_BYTES_MAX, Connection, Disconnect, MANAGE_CONNECTIONS, ManagementRequest, Registration, error_response,
+    },
+    listener::{
+        Body, Budget, Reservation,
+        websocket::{Close, Handshake, Sender, Socket},
+    },
 };
 use bytes::Bytes;
 use http::{Response, header};
-use stator_api_gateway_listener::{
-    Body, Budget, Reservation,
-    websocket::{Close, Handshake, Sender, Socket},
+use stator_api_gateway_model::{
+    protocol::{
+        Context, GatewayError,
+        context::{AuthorizerOutput, IamIdentity},
+        event,
+        integration::BackendRequest,
+        websocket::{ConnectionInfo, EventType, SocketEvent},
+    },
+    state::DEFAULT,
 };
-use stator_api_gateway_protocol::{
-    Context, GatewayError,
-    context::{AuthorizerOutput, IamIdentity},
-    event,
-    integration::BackendRequest,
-    websocket::{ConnectionInfo, EventType, SocketEvent},
-};
-use stator_api_gateway_state::DEFAULT;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, oneshot};
 

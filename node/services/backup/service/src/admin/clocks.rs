@@ -1,11 +1,11 @@
 //! The `stator status` warnings about wrong wall clocks that affect backups. They are derived from the catalog, so
 //! every node reports the same warnings.
 
-use stator_admin_common::text;
 use stator_catalog::{
     Catalog,
     archive::{DAY_MS, needed_chains},
 };
+use stator_cluster::admin::text;
 
 const DOCS_PAGE: &str = "docs/operations/backups.md#wrong-clocks";
 

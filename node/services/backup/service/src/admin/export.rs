@@ -5,11 +5,15 @@ use crate::{
     exports::{Batch, Continuation, ExportStepError, batches},
 };
 use futures::{StreamExt, stream::BoxStream};
-use stator_admin_common::{newest_catalog, text};
-use stator_backup_api::BackupError;
-use stator_backup_state::export::{Export, ExportRefusal, ExportRequest, ExportView, Exports, Incremental};
+use stator_backup_model::{
+    api::BackupError,
+    state::export::{Export, ExportRefusal, ExportRequest, ExportView, Exports, Incremental},
+};
 use stator_catalog::JobId;
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    admin::{newest_catalog, text},
+};
 use stator_proto::admin::{ReadExportReply, ReadExportRequest, StartExportReply, StartExportRequest};
 use std::sync::Arc;
 use tonic::Status;
@@ -72,7 +76,7 @@ pub fn read(node: &Arc<Node>, archive: &Arc<Archive>, request: &ReadExportReques
     let reply = |batch| match batch {
         Ok(Batch { entries, next }) => {
             let mut changes = Vec::new();
-            stator_archive::encode_changes(&entries, &mut changes);
+            stator_backup_model::archive::encode_changes(&entries, &mut changes);
             Ok(ReadExportReply {
                 changes: changes.into(),
                 ends_partition: next != Continuation::Batch,

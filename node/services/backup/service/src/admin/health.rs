@@ -2,13 +2,12 @@
 
 use super::{Backups, CANCELLED};
 use crate::{Archive, Lease};
-use stator_admin_common::text;
 use stator_catalog::{
     AcceleratorView, Catalog, TableStatus,
     archive::{BackupState, ChainState, Inventory},
     cluster::format_nodes,
 };
-use stator_cluster::{NoMajority, Node};
+use stator_cluster::{NoMajority, Node, admin::text};
 use stator_proto::admin::ArchiveLocation;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,11 +2,11 @@
 
 use super::{Backups, CANCELLED, archive_error_status, backup_named, health, validate_name};
 use crate::{ClockSkews, RestoreTarget, restored_layout};
-use stator_admin_common::{CATALOG_TIMEOUT, change_catalog, text};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
     archive::{ArchiveChange, Backup, BackupState, ChainId, Restore, RestoreChange, RestoreSource, restored_spec},
 };
+use stator_cluster::admin::{CATALOG_TIMEOUT, change_catalog, text};
 use stator_commands::archive::DescribeArchive;
 use stator_item::TableId;
 use stator_proto::backups::{

@@ -1,7 +1,7 @@
 //! Finds a backup chain's latest base snapshot, and the files that neither it nor a backup needs.
 
 use crate::{ArchiveError, Store};
-use stator_archive::{Folder, Manifest, layout::is_base_manifest};
+use stator_backup_model::archive::{Folder, Manifest, layout::is_base_manifest};
 use std::{collections::BTreeSet, fmt::Display};
 
 pub(super) async fn keys(store: &Store, prefix: &str) -> Result<Vec<String>, ArchiveError> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::{END_MS, new_store, read_all, store_chain, store_chain_with_split_keys, table_at};
-use stator_archive::{BackupLabel, ItemChange, encode_changes};
+use stator_backup_model::archive::{BackupLabel, ItemChange, encode_changes};
 use stator_catalog::archive::{BackupKind, DAY_MS};
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},

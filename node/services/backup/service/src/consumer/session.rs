@@ -5,7 +5,7 @@ use crate::{
     Archive, ArchiveError, ClockSkews,
     resizes::{ask_routed, log_end, store_log_end},
 };
-use stator_archive::{File, Folder, Segment, encode_changes, encode_rows};
+use stator_backup_model::archive::{File, Folder, Segment, encode_changes, encode_rows};
 use stator_catalog::archive::{Chain, ChainChange};
 use stator_changelog::SequenceNumber;
 use stator_commands::{

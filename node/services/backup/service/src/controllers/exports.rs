@@ -15,14 +15,16 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_aws::arn::Owner;
-use stator_backup_state::{
-    BackupCatalog,
-    export::{Export, ExportChange, ExportProgress, ExportRequest, ExportState},
+use stator_backup_model::{
+    export::LinesEncoder,
+    state::{
+        BackupCatalog,
+        export::{Export, ExportChange, ExportProgress, ExportRequest, ExportState},
+    },
 };
 use stator_catalog::{Catalog, Change, JobId, Outcome};
 use stator_cluster::Node;
 use stator_environment::{Bucket, ObjectError, Register};
-use stator_export::LinesEncoder;
 use stator_jobs::{Job, Jobs};
 use std::{sync::Arc, time::Duration};
 

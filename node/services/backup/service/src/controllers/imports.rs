@@ -15,7 +15,7 @@ mod worker;
 
 use crate::Archive;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use stator_backup_state::{BackupCatalog, import::bulk::BULK_OPERATIONS_MAX};
+use stator_backup_model::state::{BackupCatalog, import::bulk::BULK_OPERATIONS_MAX};
 use stator_catalog::{Catalog, JobId};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Network, Register, Service};

@@ -2,7 +2,7 @@
 
 use super::{BackupOperations, refusal};
 use crate::ClockSkews;
-use stator_backup_api::{
+use stator_backup_model::api::{
     BackupError, ContinuousBackups,
     backups::{BackupReference, BackupView, CreateBackup, ListBackups, RestoreFromBackup, RestoreToPointInTime},
 };
@@ -10,8 +10,10 @@ use stator_catalog::{
     Catalog, TableDescription, TableStatus,
     archive::{ArchiveChange, ArchiveRefusal, Backup, BackupChange, BackupState, Restore},
 };
-use stator_dynamodb_api::{ApiError, operation::TableReference};
-use stator_dynamodb_control_api::{TableView, table_json::Reply};
+use stator_dynamodb_model::{
+    api::{ApiError, operation::TableReference},
+    control::{TableView, table_json::Reply},
+};
 use stator_dynamodb_service::handler::{OperationHandler, Rights};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -136,7 +138,7 @@ async fn source_table(
     match handler.find_table(named).await {
         Ok(Some(table)) => Ok(table),
         Ok(None) | Err(ApiError::ResourceNotFound(_)) => {
-            Err(stator_backup_api::archive_error(ArchiveRefusal::NoSuchTable(named.name.clone()), ""))
+            Err(stator_backup_model::api::archive_error(ArchiveRefusal::NoSuchTable(named.name.clone()), ""))
         }
         Err(other) => Err(other),
     }

@@ -1,8 +1,8 @@
 //! Authorizes access to buckets. A node uses its own credentials for them, so the caller's `s3:` permissions are
 //! checked when the job starts, for all objects that the job may read or write.
 
-use stator_backup_state::import::Source;
-use stator_dynamodb_api::ApiError;
+use stator_backup_model::state::import::Source;
+use stator_dynamodb_model::api::ApiError;
 use stator_gateway::{Action, Call, Keys};
 
 /// Fails unless the caller may list and read every object under the source's prefix.

@@ -2,9 +2,11 @@
 
 use super::{BackupOperations, authorize_list, backups::wait_for_recovery_state, buckets, change_catalog, refusal};
 use crate::ClockSkews;
-use stator_backup_api::exports::{DescribeExport, ExportTable, ListExports, render_export};
-use stator_backup_state::export::Exports;
-use stator_dynamodb_api::ApiError;
+use stator_backup_model::{
+    api::exports::{DescribeExport, ExportTable, ListExports, render_export},
+    state::export::Exports,
+};
+use stator_dynamodb_model::api::ApiError;
 use stator_dynamodb_service::handler::{OperationHandler, Rights};
 
 pub(super) async fn start(service: &BackupOperations, handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {

@@ -1,14 +1,16 @@
 //! Import and bulk operations. They only read and change the catalog, and the catalog leader reads the files.
 
 use super::{authorize_list, authorize_on, buckets, change_catalog};
-use stator_backup_api::imports::{
-    DescribeImport, ImportTable, ListImports,
-    bulk::{BulkReference, ListBulkOperations, StartBulkPutItems, render_bulk_operation},
-    render_import,
+use stator_backup_model::{
+    api::imports::{
+        DescribeImport, ImportTable, ListImports,
+        bulk::{BulkReference, ListBulkOperations, StartBulkPutItems, render_bulk_operation},
+        render_import,
+    },
+    state::BackupCatalog,
 };
-use stator_backup_state::BackupCatalog;
 use stator_catalog::Outcome;
-use stator_dynamodb_api::{ApiError, Operation};
+use stator_dynamodb_model::api::{ApiError, Operation};
 use stator_dynamodb_service::handler::OperationHandler;
 
 pub(super) async fn import_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {

@@ -10,7 +10,7 @@ use futures::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use stator_archive::{FoldMode, ItemChange, PartitionRange, Segment, Sorter, decode_changes};
+use stator_backup_model::archive::{FoldMode, ItemChange, PartitionRange, Segment, Sorter, decode_changes};
 use stator_environment::Priority;
 use std::{cmp::Reverse, io, sync::atomic::Ordering};
 

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use stator_api_gateway_listener::{Body, BodyError, UpstreamError};
-use stator_cloudfront_events::{RequestError, ValidationError};
-use stator_cloudfront_state::EventType;
+use stator_api_gateway_service::listener::{Body, BodyError, UpstreamError};
+use stator_cloudfront_model::{
+    events::{RequestError, ValidationError},
+    state::EventType,
+};
 
 /// The viewer sees the text only if the status is 4xx. Other texts are for the distribution's log.
 #[derive(Debug, thiserror::Error)]

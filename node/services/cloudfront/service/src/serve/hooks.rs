@@ -1,12 +1,14 @@
 //! Runs edge functions. Every failure ends the request, because a function may be the only access check.
 
 use super::{Error, Result, pipeline::Call};
+use crate::functions::RunError;
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
-use stator_api_gateway_listener::Body;
-use stator_cloudfront_events::{self as events, CustomOrigin, Event, Outcome, Request, function, lambda};
-use stator_cloudfront_functions::RunError;
-use stator_cloudfront_state::{Association, Behavior, Distributions, EventType};
+use stator_api_gateway_service::listener::Body;
+use stator_cloudfront_model::{
+    events::{self as events, CustomOrigin, Event, Outcome, Request, function, lambda},
+    state::{Association, Behavior, Distributions, EventType},
+};
 use stator_item::Uuid;
 use stator_lambda_service::{HttpEvent, HttpInvokeError};
 use std::{mem, time::Duration};

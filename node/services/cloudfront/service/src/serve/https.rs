@@ -3,9 +3,11 @@
 use super::{Edge, Result, host};
 use http::{Method, Response, StatusCode, header, request::Parts};
 use rustls::ServerConfig;
-use stator_api_gateway_listener::{Body, Handler, Request, TlsSelector};
-use stator_api_gateway_service::{DomainCertificates, HttpsRedirect};
-use stator_cloudfront_events::RequestError;
+use stator_api_gateway_service::{
+    DomainCertificates, HttpsRedirect,
+    listener::{Body, Handler, Request, TlsSelector},
+};
+use stator_cloudfront_model::events::RequestError;
 use stator_environment::BoxFuture;
 use stator_gateway::{PublicEndpoint, Tls};
 use std::sync::Arc;

@@ -4,9 +4,11 @@
 
 use super::{Edge, Error, REQUEST_ID, Result};
 use http::{HeaderValue, Method, Response, header, request::Parts};
-use stator_api_gateway_listener::{self as listener, Body, BodyError, Budget, Handler, VirtualHost};
-use stator_cloudfront_events::{Context, CustomOrigin, Request, select_behavior};
-use stator_cloudfront_state::{Behavior, Distribution, EventType, ViewerProtocolPolicy};
+use stator_api_gateway_service::listener::{self as listener, Body, BodyError, Budget, Handler, VirtualHost};
+use stator_cloudfront_model::{
+    events::{Context, CustomOrigin, Request, select_behavior},
+    state::{Behavior, Distribution, EventType, ViewerProtocolPolicy},
+};
 use std::time::Duration;
 
 /// One request to a distribution.

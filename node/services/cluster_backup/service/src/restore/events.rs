@@ -1,23 +1,30 @@
 //! Restores queues, topics, buses and schedules. Nothing that is restored runs by itself or calls an HTTP endpoint.
 
 use super::{Restorer, enable_mapping, failure};
-use crate::{files, messages, plan::Plan};
+use crate::{
+    files, messages,
+    plan::Plan,
+    state::{ClusterBackup, events::Step},
+};
 use futures::{StreamExt, stream};
-use stator_admin_common::text;
 use stator_aws::arn::Owner;
 use stator_backup_service::ArchiveError;
 use stator_catalog::Catalog;
-use stator_cluster_backup_state::{ClusterBackup, events::Step};
-use stator_eventbridge_state::Buses;
-use stator_firehose_state::{DeliveryStream, DeliveryStreams};
-use stator_lambda_state::LambdaCatalog;
+use stator_cluster::admin::text;
+use stator_eventbridge_model::state::Buses;
+use stator_firehose_service::state::{DeliveryStream, DeliveryStreams};
+use stator_lambda_model::state::LambdaCatalog;
 use stator_messaging::{Messages, MessagesError};
-use stator_object_events_state::{NotifyingBuckets, Source};
-use stator_scheduler_service::{StoreError, restore_schedule};
-use stator_scheduler_state::{Groups, Schedule};
-use stator_sns_api::{names::topic_arn, webhook_url::WebhookUrl};
-use stator_sns_state::Topics;
-use stator_sqs_state::Queues;
+use stator_object_events_service::state::{NotifyingBuckets, Source};
+use stator_scheduler_service::{
+    StoreError, restore_schedule,
+    state::{Groups, Schedule},
+};
+use stator_sns_model::{
+    api::{names::topic_arn, webhook_url::WebhookUrl},
+    state::Topics,
+};
+use stator_sqs_model::state::Queues;
 use std::{sync::atomic::Ordering, time::Duration};
 
 /// Maximum number of schedules that are written at once.

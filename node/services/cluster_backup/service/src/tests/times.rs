@@ -1,7 +1,7 @@
 //! Which time a plan chooses, and which tables count as complete at that time.
 
 use super::*;
-use stator_cluster_backup_state::{
+use crate::state::{
     layout::RESOLVED,
     resolved::{ResolvedTime, ResolvedTimes},
 };

@@ -1,14 +1,16 @@
 //! Records how far the archive has all changes of each table, so that a restore can choose one time for all of them.
 
 use super::{POLL_INTERVAL, Writer};
-use crate::files;
+use crate::{
+    files,
+    state::{
+        layout::RESOLVED,
+        resolved::{ResolvedTime, ResolvedTimes},
+    },
+};
 use futures::{StreamExt, future::join_all, stream};
 use stator_backup_service::ArchiveError;
 use stator_catalog::{Catalog, archive::ChainId, voters};
-use stator_cluster_backup_state::{
-    layout::RESOLVED,
-    resolved::{ResolvedTime, ResolvedTimes},
-};
 use stator_commands::archive::{ArchiveBarrier, ArchiveLog, DescribeArchiveLog};
 use stator_item::{PartitionId, ReplicaId, TableId};
 use std::{

@@ -2,10 +2,12 @@
 //! the files of the last complete one.
 
 use super::{POLL_INTERVAL, Writer};
-use crate::{files, messages};
+use crate::{
+    files, messages,
+    state::schedules::{Lines, ScheduleFiles},
+};
 use stator_backup_service::ArchiveError;
 use stator_catalog::{Catalog, SystemTable};
-use stator_cluster_backup_state::schedules::{Lines, ScheduleFiles};
 use stator_environment::ObjectError;
 use stator_scheduler_service::{StoreError, list_schedules};
 use std::{

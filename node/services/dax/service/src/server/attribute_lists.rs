@@ -12,9 +12,11 @@ use stator_commands::{
     Refusal,
     items::{Get, Put, WriteOptions},
 };
-use stator_dax_api::data::{AttributeNames, ListIds};
-use stator_dax_protocol::{EMPTY_LIST, attribute_list_id};
-use stator_dynamodb_api::ApiError;
+use stator_dax_model::{
+    api::data::{AttributeNames, ListIds},
+    protocol::{EMPTY_LIST, attribute_list_id},
+};
+use stator_dynamodb_model::api::ApiError;
 use stator_expression::{Condition, Path, Test};
 use stator_item::{Item, Key, KeyPart, TableId, Value, row};
 use stator_policy::Caller;

@@ -2,9 +2,11 @@
 
 use super::{DaxServer, session::Session, socket::Socket};
 use bytes::BytesMut;
-use stator_dax_api::data::wire_error;
-use stator_dax_protocol::{MessageFramer, Method, WireError};
-use stator_dynamodb_api::ApiError;
+use stator_dax_model::{
+    api::data::wire_error,
+    protocol::{MessageFramer, Method, WireError},
+};
+use stator_dynamodb_model::api::ApiError;
 use stator_gateway::{
     BODY_BYTES_MAX, PendingReply,
     transport::{ClientConnection, RequestBody, Reservation, shed},

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use stator_aws::{Error, ErrorResponse, memory};
 use stator_catalog::{Catalog, KeySchema, SystemTable, TableDescription};
 use stator_cluster::{Accelerators, Deadline, ReplyFormat, ReplyKey, known_system_table};
-use stator_dax_api::data::{
-    self as dax, DaxErrorContext, DaxItem, DaxPages, PreparedGets, References, Reply, tables_of,
+use stator_dax_model::{
+    api::data::{self as dax, DaxErrorContext, DaxItem, DaxPages, PreparedGets, References, Reply, tables_of},
+    protocol::{ItemRequest, Method, PageRequest, Request},
 };
-use stator_dax_protocol::{ItemRequest, Method, PageRequest, Request};
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError, Operation,
     operation::{DeleteItem, GetItem, ItemAccess, PutItem, Query, Scan, TableAction, TableReference, UpdateItem},
 };
@@ -133,7 +133,7 @@ async fn parse_and_answer(server: &DaxServer, state: &mut RequestState, call: &C
     server.attribute_lists.invalidate_if_cleared();
     call.admitted()?;
     let (method, arguments) = (state.method.ok_or(ApiError::UnknownOperation)?, &state.arguments);
-    let mut memory = RequestMemory::new(call.gateway, stator_dax_protocol::memory_bytes(arguments)).await?;
+    let mut memory = RequestMemory::new(call.gateway, stator_dax_model::protocol::memory_bytes(arguments)).await?;
     let request = dax::read(method, arguments)?;
     let operation = operation(method).unwrap_or(Operation::DescribeTable);
     let mut handler = OperationHandler::new(&server.dynamodb, operation, call, &mut state.table);

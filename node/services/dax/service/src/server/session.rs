@@ -7,9 +7,11 @@ use super::{
 use bytes::Bytes;
 use http::request;
 use stator_aws::{Error, sigv4::Caller};
-use stator_dax_api::data::PreparedGets;
-use stator_dax_protocol::{Method, Request};
-use stator_dynamodb_api::ApiError;
+use stator_dax_model::{
+    api::data::PreparedGets,
+    protocol::{Method, Request},
+};
+use stator_dynamodb_model::api::ApiError;
 use stator_gateway::{
     Call, Handler, PendingReply, RequestId,
     transport::{

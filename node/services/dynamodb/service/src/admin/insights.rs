@@ -1,11 +1,11 @@
 //! Contributor Insights: collects the most accessed keys of a table or global index from all live nodes.
 
 use futures::future::join_all;
-use stator_admin_common::newest_catalog;
 use stator_capacity::insights::{self, AccessedKey, List};
 use stator_catalog::{KeyAttribute, TableDescription};
 use stator_cluster::{
     Node,
+    admin::newest_catalog,
     balance::{self, HotKey},
 };
 use stator_item::{KeyPart, TableId, json::write_value_json};

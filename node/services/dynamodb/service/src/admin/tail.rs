@@ -6,10 +6,9 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost::Message;
-use stator_admin_common::unavailable;
 use stator_aws::arn::Owner;
-use stator_cluster::Node;
-use stator_dynamodb_api::operation::streams::{RecordSource, write_record};
+use stator_cluster::{Node, admin::unavailable};
+use stator_dynamodb_model::api::operation::streams::{RecordSource, write_record};
 use stator_environment::Environment;
 use stator_proto::admin::{
     StreamRecord, TailReply, TailRequest,

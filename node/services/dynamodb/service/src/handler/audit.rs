@@ -7,7 +7,7 @@ use stator_commands::{
     Command,
     transactions::{LocatedGet, LocatedWrite, TransactionWrite},
 };
-use stator_dynamodb_api::{Operation, operation::BatchCommand};
+use stator_dynamodb_model::api::{Operation, operation::BatchCommand};
 use stator_gateway::{Allowlist, Category};
 use stator_item::{Key, KeyPart, TableId, json::write_value_json, row};
 

@@ -5,7 +5,7 @@
 use super::{OperationHandler, audit};
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError, Operation, arn,
     operation::{ItemAccess, TableAction, TableReference, streams::label_text},
 };

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use stator_catalog::TableDescription;
 use stator_cluster::{ReplyFormat, ReplyKey};
 use stator_commands::Reply;
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{GetItem, ManyItems, OneItem, Paging, RoutedCommand},
 };

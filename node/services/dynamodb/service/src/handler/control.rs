@@ -13,14 +13,16 @@ use stator_catalog::{
     loading::is_loading,
 };
 use stator_cluster::CatalogPredicate;
-use stator_dynamodb_api::{
-    ApiError, Operation,
-    operation::{TableAction, TableReference},
-};
-use stator_dynamodb_control_api::{
-    ChangeTags, CreateTable, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeLimits,
-    DescribeTable, DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, TableView,
-    UpdateContributorInsights, UpdateTable, UpdateTimeToLive, table_json::Reply,
+use stator_dynamodb_model::{
+    api::{
+        ApiError, Operation,
+        operation::{TableAction, TableReference},
+    },
+    control::{
+        ChangeTags, CreateTable, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeLimits,
+        DescribeTable, DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, TableView,
+        UpdateContributorInsights, UpdateTable, UpdateTimeToLive, table_json::Reply,
+    },
 };
 use stator_gateway::{Context, Keys};
 use stator_item::TableId;

@@ -18,7 +18,7 @@ use stator_commands::{
     admission::CheckCapacity,
     items::{Count, IndexCount, Page},
 };
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{BatchCommand, KeyReads, Paging, ReadConsistency, RoutedCommand, SCAN_PARTITIONS_MAX, VectorSearch},
 };

@@ -8,7 +8,7 @@ use super::{
 };
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_commands::{Refusal, RefusalKind, Reply};
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{
         BatchCommand, BatchGetItem, BatchWriteItem, ManyItems, OneItem, Paging, SearchVectors, TableAction,

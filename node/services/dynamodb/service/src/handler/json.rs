@@ -2,7 +2,7 @@
 //! reply body.
 
 use super::OperationHandler;
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{BatchGetItem, BatchWriteItem, ManyItems, OneItem, TransactGetItems, TransactWriteItems},
 };

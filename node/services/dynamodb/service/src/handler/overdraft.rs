@@ -6,7 +6,7 @@ use stator_commands::{
     items::{Returns, WriteOptions},
     transactions::{LocatedWrite, TransactionWrite},
 };
-use stator_dynamodb_api::ApiError;
+use stator_dynamodb_model::api::ApiError;
 use stator_gateway::wait_for_end_of_overdraft;
 
 /// Delays a write that may return items while the node's replies exceed their memory limit (see

@@ -9,7 +9,7 @@ use super::{
 };
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription};
-use stator_dynamodb_api::ApiError;
+use stator_dynamodb_model::api::ApiError;
 use stator_gateway::{Resource, find_tag};
 use stator_global_tables_service::{Access, Principal, ReplicaAccess};
 

@@ -2,9 +2,11 @@
 
 use super::{OperationHandler, authorization::action, streams::find_stream};
 use stator_catalog::{Change, Outcome, ResourcePolicy, StreamLabel, TableDescription};
-use stator_dynamodb_api::{ApiError, operation::streams::label_text};
-use stator_dynamodb_control_api::{
-    DeleteResourcePolicy, GetResourcePolicy, PolicyResource, PutResourcePolicy, resource_policy::render_revision,
+use stator_dynamodb_model::{
+    api::{ApiError, operation::streams::label_text},
+    control::{
+        DeleteResourcePolicy, GetResourcePolicy, PolicyResource, PutResourcePolicy, resource_policy::render_revision,
+    },
 };
 use stator_gateway::Keys;
 use stator_policy::Policy;

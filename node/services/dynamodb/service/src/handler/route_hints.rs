@@ -5,7 +5,7 @@ use super::{OperationHandler, fan_out::consistency};
 use http::{HeaderName, HeaderValue, Response};
 use stator_aws::route_hint::{ROUTE_HEADER, RouteHint};
 use stator_catalog::TableDescription;
-use stator_dynamodb_api::operation::{Paging, ReadConsistency};
+use stator_dynamodb_model::api::operation::{Paging, ReadConsistency};
 use stator_gateway::ReplyBody;
 use stator_item::KeyPosition;
 

@@ -8,7 +8,7 @@ use super::{
 use stator_catalog::TableDescription;
 use stator_cluster::Consistency;
 use stator_commands::Refusal;
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables, SelectReads, TableAction},
 };

@@ -9,7 +9,7 @@ use stator_commands::{
     Ask, Refusal, Reply,
     streams::{FindRecord, ReadShard, ShardRecords},
 };
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::streams::{
         DescribeStream, GetRecords, GetShardIterator, IteratorKey, ListStreams, ShardIterator, StreamReference,

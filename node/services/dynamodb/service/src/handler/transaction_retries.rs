@@ -11,7 +11,7 @@ use stator_commands::{
     Refusal,
     transactions::{LocatedWrite, RequestToken},
 };
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{ExecuteTransaction, TableAction, Tables as TablesByName, TransactWriteItems, Transaction},
 };

@@ -10,7 +10,7 @@ use stator_commands::{
     items::GetReply,
     transactions::{LocatedGet, LocatedWrite, RequestToken, TRANSACTION_BYTES_MAX},
 };
-use stator_dynamodb_api::{
+use stator_dynamodb_model::api::{
     ApiError,
     operation::{
         ExecuteTransaction, TableAction, Tables as TablesByName, TransactGetItems, TransactWriteItems, Transaction,

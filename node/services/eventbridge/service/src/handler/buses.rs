@@ -3,8 +3,10 @@
 use super::request::{Answer, Named, Request, page};
 use crate::entities::{BUS, entity};
 use stator_aws::{Error, model::Timestamp};
-use stator_eventbridge_api::{generated::*, invalid, names::parse_arn, tags_of};
-use stator_eventbridge_state::{Bus, BusChange, Buses, Tags};
+use stator_eventbridge_model::{
+    api::{generated::*, invalid, names::parse_arn, tags_of},
+    state::{Bus, BusChange, Buses, Tags},
+};
 use stator_gateway::{ANY_RESOURCE, Keys, Resource};
 use stator_messages::Mode;
 use stator_messaging::Backlog;

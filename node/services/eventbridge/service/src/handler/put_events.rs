@@ -3,14 +3,16 @@
 use super::request::{Answer, Request};
 use crate::router::{NewEvent, event_keys};
 use stator_aws::memory;
-use stator_eventbridge_api::{
-    event::{Entry, check_size, result_entry},
-    generated::{PutEventsRequest, PutEventsResponse},
+use stator_eventbridge_model::{
+    api::{
+        event::{Entry, check_size, result_entry},
+        generated::{PutEventsRequest, PutEventsResponse},
+    },
+    state::Buses,
 };
-use stator_eventbridge_state::Buses;
 use stator_gateway::RequestMemory;
 use stator_item::Uuid;
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_messaging::Repeatable;
 use std::collections::BTreeMap;
 

@@ -4,12 +4,14 @@ use super::action;
 use crate::router::Router;
 use stator_aws::{Error, ErrorResponse, arn::Owner, pagination};
 use stator_catalog::{Catalog, CatalogRefusal};
-use stator_eventbridge_api::{
-    Operation,
-    names::{bus_arn, bus_name, rule_arn},
-    refused,
+use stator_eventbridge_model::{
+    api::{
+        Operation,
+        names::{bus_arn, bus_name, rule_arn},
+        refused,
+    },
+    state::{Bus, BusChange, BusRefusal, Buses, Rule, RuleChange, Tags},
 };
-use stator_eventbridge_state::{Bus, BusChange, BusRefusal, Buses, Rule, RuleChange, Tags};
 use stator_gateway::{Call, Keys, Resource, find_tag};
 use std::sync::Arc;
 

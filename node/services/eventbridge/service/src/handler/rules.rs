@@ -6,13 +6,15 @@ use super::{
 };
 use crate::{delivery::PRINCIPAL, timers::next_run_ms};
 use serde_json::Value;
-use stator_eventbridge_api::{
-    Operation,
-    generated::*,
-    rules::{check_not_own_bus, describe_rule, describe_target, settings_of, targets_of},
-    tags_of,
+use stator_eventbridge_model::{
+    api::{
+        Operation,
+        generated::*,
+        rules::{check_not_own_bus, describe_rule, describe_target, settings_of, targets_of},
+        tags_of,
+    },
+    state::RuleChange,
 };
-use stator_eventbridge_state::RuleChange;
 use stator_gateway::{ANY_RESOURCE, EVERY_VALUE, Keys, Resource};
 
 const SOURCE_KEY: &str = "events:source";

@@ -1,9 +1,11 @@
 //! PutRecord and PutRecordBatch.
 
 use super::{Answer, Named, Request, action};
-use crate::direct_put::{self, SETTINGS, WRONG_SOURCE};
-use stator_firehose_api::{check_records, generated::*, invalid, not_found};
-use stator_firehose_state::{DeliveryStream, DeliveryStreams, Source};
+use crate::{
+    api::{check_records, generated::*, invalid, not_found},
+    direct_put::{self, SETTINGS, WRONG_SOURCE},
+    state::{DeliveryStream, DeliveryStreams, Source},
+};
 use stator_gateway::Keys;
 use stator_messages::{Appended, NewMessage, Refusal, WRITE_BYTES_MAX};
 use stator_messaging::{MessagesError, Repeatable};

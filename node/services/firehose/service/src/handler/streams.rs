@@ -3,19 +3,19 @@
 use super::{Answer, Named, Request, action};
 use crate::{
     REQUEST_TIMEOUT,
+    api::{self as api, generated::*, invalid},
     logs::Logs,
     permissions::{PRINCIPAL, Roles},
     progress::Progress,
+    state::{DeliveryStream, DeliveryStreams, FirehoseChange, LOG_KIND, Source, TAGS_MAX},
     writer,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_aws::{Error, arn::Owner, tags::Tags};
 use stator_catalog::{Catalog, ResourcePolicy};
 use stator_environment::ObjectError;
-use stator_firehose_api::{self as api, generated::*, invalid};
-use stator_firehose_state::{DeliveryStream, DeliveryStreams, FirehoseChange, LOG_KIND, Source, TAGS_MAX};
 use stator_gateway::{ANY_RESOURCE, Action, Keys, Resource, find_tag};
-use stator_kinesis_state::{Stream, Streams};
+use stator_kinesis_model::state::{Stream, Streams};
 use stator_messages::EntityId;
 
 /// AWS's default `Limit` of ListDeliveryStreams.

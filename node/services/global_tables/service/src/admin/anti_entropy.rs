@@ -1,12 +1,14 @@
 //! Server side of `stator regions verify`, `differences` and `resolve`, and the anti-entropy section of the status.
 
 use super::conflicts::key_json;
-use stator_admin_common::{CATALOG_TIMEOUT, RpcResult, change_error_status, text, unavailable};
 use stator_catalog::{
     Catalog, Outcome, TableDescription,
     anti_entropy::{Pass, PassChange, Resolution, TablePasses, is_replicated},
 };
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    admin::{CATALOG_TIMEOUT, RpcResult, change_error_status, text, unavailable},
+};
 use stator_item::RegionId;
 use stator_proto::admin::{
     self as calls, Difference, ListDifferencesReply, ResolveDifferencesReply, ResolveDifferencesRequest,

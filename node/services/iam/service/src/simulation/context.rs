@@ -3,7 +3,7 @@
 use super::SIMULATED_NAME;
 use crate::request::Request;
 use stator_aws::query::QueryError;
-use stator_iam_api::{generated::ContextEntry, invalid_input};
+use stator_iam_model::api::{generated::ContextEntry, invalid_input};
 use stator_policy::{Action, Caller, Context, Keys};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 

@@ -3,8 +3,10 @@
 use super::request::{Found, Request, action, tag_keys};
 use stator_aws::pagination;
 use stator_gateway::{Keys, Resource};
-use stator_kinesis_api::{KinesisError, Operation, describe, generated::*, requests};
-use stator_kinesis_state::{CONSUMERS_MAX, StreamRefusal, StreamUpdate, Streams};
+use stator_kinesis_model::{
+    api::{KinesisError, Operation, describe, generated::*, requests},
+    state::{CONSUMERS_MAX, StreamRefusal, StreamUpdate, Streams},
+};
 
 /// Returns the ARN that a consumer would get now, to authorize a request for one that does not exist.
 fn future_arn(request: &Request<'_>, stream_arn: &str, name: &str) -> String {

@@ -4,20 +4,22 @@ use super::{
     request::{Found, Request, end_dry_run, failed},
     streams::shard_index,
 };
+use crate::shards::{self as shards, LogRange, NewRecord, ShardError, ShardPage, StoredRecord};
 use stator_aws::{
     Error,
     model::{Timestamp, ToJson},
 };
-use stator_kinesis_api::{
-    KinesisError, describe,
-    generated::*,
-    iterator::{Position, ShardIterator},
-    names,
-    put::Put,
+use stator_kinesis_model::{
+    api::{
+        KinesisError, describe,
+        generated::*,
+        iterator::{Position, ShardIterator},
+        names,
+        put::Put,
+    },
+    state::{SequenceNumber, Shard, Stream, parse_shard_id, shard_id},
 };
-use stator_kinesis_shards::{self as shards, LogRange, NewRecord, ShardError, ShardPage, StoredRecord};
-use stator_kinesis_state::{SequenceNumber, Shard, Stream, parse_shard_id, shard_id};
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_messaging::Repeatable;
 
 /// The most records in a response of GetRecords.

@@ -4,13 +4,15 @@
 //! Data Streams".
 
 use super::Kinesis;
+use crate::shards::{ShardError, complete_change};
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
 use stator_cluster::{ChangeError, Deadline};
 use stator_gateway::{Action, Call, Keys, Resource, find_tag};
-use stator_kinesis_api::{KinesisError, Operation, generated::errors, names};
-use stator_kinesis_shards::{ShardError, complete_change};
-use stator_kinesis_state::{Consumer, Stream, StreamChange, StreamUpdate, Streams, Tags};
+use stator_kinesis_model::{
+    api::{KinesisError, Operation, generated::errors, names},
+    state::{Consumer, Stream, StreamChange, StreamUpdate, Streams, Tags},
+};
 use stator_messaging::Messages;
 use std::sync::Arc;
 

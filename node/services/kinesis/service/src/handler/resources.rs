@@ -3,8 +3,10 @@
 use super::request::{Request, tag_keys};
 use stator_aws::pagination;
 use stator_gateway::Keys;
-use stator_kinesis_api::{KinesisError, generated::*, requests};
-use stator_kinesis_state::{StreamUpdate, TAGS_MAX, Tags};
+use stator_kinesis_model::{
+    api::{KinesisError, generated::*, requests},
+    state::{StreamUpdate, TAGS_MAX, Tags},
+};
 
 fn to_wire((key, value): (&String, &String)) -> Tag {
     Tag { key: key.clone(), value: Some(value.clone()) }

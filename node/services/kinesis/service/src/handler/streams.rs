@@ -1,18 +1,20 @@
 //! The operations on the definitions of streams and their shards.
 
 use super::request::{Found, Request, action, failed, tag_keys};
+use crate::shards::configure_shards;
 use stator_aws::pagination;
 use stator_gateway::{ANY_RESOURCE, Keys};
-use stator_kinesis_api::{
-    KinesisError, Operation, describe,
-    generated::*,
-    list_shards::ShardQuery,
-    names,
-    requests::{self, saturating_u32},
-};
-use stator_kinesis_shards::configure_shards;
-use stator_kinesis_state::{
-    OPEN_SHARDS_MAX, STREAMS_MAX, Stream, StreamChange, StreamId, StreamMode, StreamUpdate, Streams, parse_shard_id,
+use stator_kinesis_model::{
+    api::{
+        KinesisError, Operation, describe,
+        generated::*,
+        list_shards::ShardQuery,
+        names,
+        requests::{self, saturating_u32},
+    },
+    state::{
+        OPEN_SHARDS_MAX, STREAMS_MAX, Stream, StreamChange, StreamId, StreamMode, StreamUpdate, Streams, parse_shard_id,
+    },
 };
 
 /// The most streams in a page of ListStreams.

@@ -8,21 +8,22 @@ use super::{
     request::{Found, Request, end_dry_run, failed},
     streams::shard_index,
 };
-use crate::{metrics::Metrics, takeover::Registration};
+use crate::{metrics::Metrics, shards, takeover::Registration};
 use bytes::Bytes;
 use http::{HeaderValue, Response};
 use parking_lot::Mutex;
 use stator_aws::model::ToJson;
 use stator_environment::Environment;
 use stator_gateway::{Disconnected, ReplyBody, ReplySender, reply};
-use stator_kinesis_api::{
-    Encoding, KinesisError, describe,
-    generated::{SubscribeToShardEvent, SubscribeToShardInput, errors},
-    iterator::Position,
+use stator_kinesis_model::{
+    api::{
+        Encoding, KinesisError, describe,
+        generated::{SubscribeToShardEvent, SubscribeToShardInput, errors},
+        iterator::Position,
+    },
+    state::{Stream, Streams, parse_shard_id},
 };
-use stator_kinesis_shards as shards;
-use stator_kinesis_state::{Stream, Streams, parse_shard_id};
-use stator_lambda_api::event_stream;
+use stator_lambda_model::api::event_stream;
 use stator_messaging::Messages;
 use std::{
     collections::BTreeMap,

@@ -4,10 +4,12 @@ use super::{
     helper::{Step, StepError},
     plan::{HOSTS_FILE, HTTPS_ROOT, INNER_USER, LOCAL_HOSTS, Plan, system_paths},
 };
-use rustix::io::Errno;
-use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
-    mount_remount, unmount,
+use rustix::{
+    io::Errno,
+    mount::{
+        MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+        mount_remount, unmount,
+    },
 };
 use std::{
     collections::BTreeSet,

@@ -4,7 +4,7 @@
 use crate::consumer::{backlogs, function_name};
 use stator_catalog::{Catalog, MappingId, SystemTable};
 use stator_cluster::Node;
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_proto::{admin::MappingLag, console::ListMappingLagsReply};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,9 +10,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_catalog::MappingId;
 use stator_cluster::Deadline;
-use stator_lambda_state::{MappingSettings, ProcessingResult};
+use stator_lambda_model::{
+    state::{MappingSettings, ProcessingResult},
+    trigger::{Action, Batches, CallResult, Discard, Now},
+};
 use stator_replica::Replica;
-use stator_trigger::{Action, Batches, CallResult, Discard, Now};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},

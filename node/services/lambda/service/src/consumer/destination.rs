@@ -19,10 +19,12 @@ use stator_commands::{
 };
 use stator_environment::ObjectError;
 use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
-use stator_lambda_api::{FunctionReference, lineage};
-use stator_lambda_state::{Destination, LambdaCatalog, MappingSettings};
+use stator_lambda_model::{
+    api::{FunctionReference, lineage},
+    state::{Destination, LambdaCatalog, MappingSettings},
+    trigger::{Discard, discard},
+};
 use stator_messaging::MessagesError;
-use stator_trigger::{Discard, discard};
 use std::time::Duration;
 
 /// Maximum number of concurrent puts to a destination table.

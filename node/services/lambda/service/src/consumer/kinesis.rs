@@ -18,7 +18,7 @@ use stator_cluster::{
 use stator_environment::{BoxFuture, InFlight};
 use stator_item::TableId;
 use stator_jobs::{Consumer, Jobs, PartitionLeader, WorkSource};
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_messaging::Messaging;
 use stator_replica::Backlog;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};

@@ -13,10 +13,12 @@ use stator_commands::{
     triggers::{DescribeTrigger, StartTrigger, Trigger, TriggerChange, TriggerPosition},
 };
 use stator_jobs::PartitionLeader;
-use stator_lambda_state::{FunctionId, LambdaCatalog, Mapping, MappingState};
+use stator_lambda_model::{
+    state::{FunctionId, LambdaCatalog, Mapping, MappingState},
+    trigger::Source,
+};
 use stator_mutants::Mutant;
 use stator_partition::{PartitionState, cursors};
-use stator_trigger::Source;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 

@@ -9,9 +9,11 @@ use prometheus_client::{
 use stator_catalog::MappingId;
 use stator_cluster::Node;
 use stator_jobs::Consumer;
-use stator_lambda_state::{LambdaCatalog, Mapping, MappingSettings};
+use stator_lambda_model::{
+    state::{LambdaCatalog, Mapping, MappingSettings},
+    trigger::Discard,
+};
 use stator_replica::{Backlog, Replica};
-use stator_trigger::Discard;
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::AtomicU64},

@@ -2,8 +2,10 @@
 
 use crate::permissions::{RoleSession, roles_of};
 use stator_catalog::Catalog;
-use stator_lambda_api::FunctionReference;
-use stator_lambda_state::{Mapping, ProcessingResult};
+use stator_lambda_model::{
+    api::FunctionReference,
+    state::{Mapping, ProcessingResult},
+};
 
 /// Caches the decision until the catalog changes, and for at most a second, because a policy may test the time.
 #[derive(Default)]
@@ -47,7 +49,7 @@ mod tests {
         BillingSpec, Change, ClusterIdentity, MappingId, NodeInfo, ResourcePolicyChange, Secret, Stamp,
         StartingPosition, StreamView, TableSpec,
     };
-    use stator_lambda_state::{
+    use stator_lambda_model::state::{
         FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
         MappingSettings, MappingState, UploadedCode,
     };

@@ -2,8 +2,10 @@
 //! `LastProcessingResult`, stored in the catalog.
 
 use stator_commands::triggers::TriggerPosition;
-use stator_lambda_state::{MappingSettings, ProcessingResult};
-use stator_trigger::Batches;
+use stator_lambda_model::{
+    state::{MappingSettings, ProcessingResult},
+    trigger::Batches,
+};
 use std::time::Duration;
 
 /// Minimum time between two saves of an event source mapping's stream position, because each save is a Raft entry in

@@ -19,9 +19,11 @@ use stator_commands::{
     triggers::{TriggerChange, TriggerPosition},
 };
 use stator_environment::BoxFuture;
-use stator_lambda_state::{FunctionId, Mapping, MappingChange};
+use stator_lambda_model::{
+    state::{FunctionId, Mapping, MappingChange},
+    trigger::{Action, Batches, Filter, FilterError, Now, Source},
+};
 use stator_replica::LeadershipTransferGuard;
-use stator_trigger::{Action, Batches, Filter, FilterError, Now, Source};
 use std::{sync::Arc, time::Duration};
 
 /// Delay before retrying after the partition rejected a read of stream records or a save of the stream position.

@@ -6,15 +6,17 @@ use bytes::Bytes;
 use stator_aws::model::ToJson;
 use stator_catalog::{Change, Outcome};
 use stator_functions::missing_runtime;
-use stator_lambda_api::{
-    LambdaError,
-    operation::{
-        ChangeRequest, CreateFunction, Destination, UpdateFunctionCode, VersionView, check_size_with_layers,
-        delete_function, read_function,
+use stator_lambda_model::{
+    api::{
+        LambdaError,
+        operation::{
+            ChangeRequest, CreateFunction, Destination, UpdateFunctionCode, VersionView, check_size_with_layers,
+            delete_function, read_function,
+        },
+        package,
     },
-    package,
+    state::{Function, FunctionRefusal, Functions, LambdaCatalog},
 };
-use stator_lambda_state::{Function, FunctionRefusal, Functions, LambdaCatalog};
 use std::sync::Arc;
 
 /// Maximum number of attempts to apply an update while other updates keep changing the function.

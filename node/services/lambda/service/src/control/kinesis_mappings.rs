@@ -5,14 +5,18 @@ use futures::future::try_join_all;
 use stator_aws::{Error, model::ToJson};
 use stator_catalog::{Catalog, CatalogRefusal, Change, MappingId};
 use stator_cluster::{ChangeError, Deadline};
-use stator_kinesis_shards::LogRange;
-use stator_kinesis_state::Stream;
-use stator_lambda_api::{
-    LambdaError,
-    generated::{CreateEventSourceMappingRequest, EventSourceMappingConfiguration, UpdateEventSourceMappingRequest},
-    operation::{create_kinesis_mapping, create_mapping_error, describe_kinesis_mapping, update_kinesis_mapping},
+use stator_kinesis_model::state::Stream;
+use stator_kinesis_service::shards::LogRange;
+use stator_lambda_model::{
+    api::{
+        LambdaError,
+        generated::{
+            CreateEventSourceMappingRequest, EventSourceMappingConfiguration, UpdateEventSourceMappingRequest,
+        },
+        operation::{create_kinesis_mapping, create_mapping_error, describe_kinesis_mapping, update_kinesis_mapping},
+    },
+    state::{KinesisMapping, KinesisMappingChange, KinesisMappings, KinesisStart, MappingSettings},
 };
-use stator_lambda_state::{KinesisMapping, KinesisMappingChange, KinesisMappings, KinesisStart, MappingSettings};
 use stator_messaging::{Messages, MessagesError};
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -6,13 +6,13 @@ use super::{
 };
 use stator_aws::model::ToJson;
 use stator_catalog::Change;
-use stator_lambda_api::{
-    LambdaError,
-    generated::{GetLayerVersionByArnRequest, Operation},
-    operation::*,
-};
-use stator_lambda_state::{
-    FunctionLayer, FunctionVersion, LambdaCatalog, LayerChange, LayerVersion, Layers, resolve_layers,
+use stator_lambda_model::{
+    api::{
+        LambdaError,
+        generated::{GetLayerVersionByArnRequest, Operation},
+        operation::*,
+    },
+    state::{FunctionLayer, FunctionVersion, LambdaCatalog, LayerChange, LayerVersion, Layers, resolve_layers},
 };
 
 impl ControlCall<'_, '_> {

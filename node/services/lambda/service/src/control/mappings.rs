@@ -4,15 +4,17 @@ use super::{Body, ControlCall, kinesis_mappings::KinesisMappingCall, queue_mappi
 use stator_aws::model::ToJson;
 use stator_catalog::{CatalogRefusal, Change};
 use stator_cluster::ChangeError;
-use stator_lambda_api::{
-    LambdaError,
-    generated::UpdateEventSourceMappingRequest,
-    operation::{
-        create_mapping, create_mapping_error, describe_mapping, find_mapping, has_kinesis_source, has_queue_source,
-        read_mapping_id, update_mapping,
+use stator_lambda_model::{
+    api::{
+        LambdaError,
+        generated::UpdateEventSourceMappingRequest,
+        operation::{
+            create_mapping, create_mapping_error, describe_mapping, find_mapping, has_kinesis_source, has_queue_source,
+            read_mapping_id, update_mapping,
+        },
     },
+    state::{Destination, LambdaCatalog, MappingChange, MappingSettings, Mappings},
 };
-use stator_lambda_state::{Destination, LambdaCatalog, MappingChange, MappingSettings, Mappings};
 
 impl ControlCall<'_, '_> {
     pub(super) async fn create_mapping(&self) -> Body {

@@ -20,18 +20,19 @@ use stator_aws::{
 };
 use stator_catalog::{Catalog, Change, MappingId, StreamLabel, TableDescription};
 use stator_cluster::Deadline;
-use stator_dynamodb_api::operation::{ItemAccess, streams::label_text};
+use stator_dynamodb_model::api::operation::{ItemAccess, streams::label_text};
 use stator_gateway::{Action, Call, Context};
 use stator_iam::{Iam, LAMBDA_SERVICE};
 use stator_item::{Item, Value};
-use stator_kinesis_state::Stream;
-use stator_lambda_api::{
-    FunctionReference, LambdaError, function_arn, layer_arn,
-    operation::{ChangeRequest, CreateFunction, Destination, ZipSource},
+use stator_kinesis_model::state::Stream;
+use stator_lambda_model::{
+    api::{
+        FunctionReference, LambdaError, function_arn, layer_arn,
+        operation::{ChangeRequest, CreateFunction, Destination, ZipSource},
+    },
+    state::{self as state, FunctionLayer, LambdaCatalog, MappingChange, MappingSettings},
 };
-use stator_lambda_state::{self as state, FunctionLayer, LambdaCatalog, MappingChange, MappingSettings};
-use stator_sqs_api::queue_arn;
-use stator_sqs_state::Queue;
+use stator_sqs_model::{api::queue_arn, state::Queue};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The resource from which an event source mapping reads.

@@ -3,7 +3,7 @@
 use super::{Body, ControlCall, change_error};
 use stator_aws::model::ToJson;
 use stator_catalog::{Catalog, Change};
-use stator_lambda_api::{
+use stator_lambda_model::api::{
     FunctionReference, LambdaError,
     generated::{ListProvisionedConcurrencyConfigsRequest, Operation},
     operation::{ProvisionedView, configure_provisioned, put_provisioned, read_provisioned},

@@ -5,14 +5,17 @@ use crate::permissions::{Protected, RoleSession, versions_of};
 use stator_aws::{Error, model::ToJson};
 use stator_catalog::{Catalog, CatalogRefusal, Change, MappingId};
 use stator_cluster::ChangeError;
-use stator_lambda_api::{
-    FunctionReference, LambdaError,
-    generated::{CreateEventSourceMappingRequest, EventSourceMappingConfiguration, UpdateEventSourceMappingRequest},
-    operation::{create_mapping_error, create_queue_mapping, describe_queue_mapping, update_queue_mapping},
+use stator_lambda_model::{
+    api::{
+        FunctionReference, LambdaError,
+        generated::{
+            CreateEventSourceMappingRequest, EventSourceMappingConfiguration, UpdateEventSourceMappingRequest,
+        },
+        operation::{create_mapping_error, create_queue_mapping, describe_queue_mapping, update_queue_mapping},
+    },
+    state::{QueueMapping, QueueMappingChange, QueueMappings},
 };
-use stator_lambda_state::{QueueMapping, QueueMappingChange, QueueMappings};
-use stator_sqs_api::queue_name_of_arn;
-use stator_sqs_state::Queues;
+use stator_sqs_model::{api::queue_name_of_arn, state::Queues};
 
 /// A request for the mapping of a queue.
 pub(super) struct QueueMappingCall<'r, 'a, 'c>(pub &'r ControlCall<'a, 'c>);

@@ -3,12 +3,14 @@
 use super::{Body, ControlCall, kinesis_mappings::KinesisMappingCall, queue_mappings::QueueMappingCall};
 use crate::permissions::MappingResource;
 use stator_aws::model::ToJson;
-use stator_lambda_api::{
-    LambdaError,
-    generated::{ListTagsRequest, ListTagsResponse},
-    operation::{TagRequest, TaggedResource},
+use stator_lambda_model::{
+    api::{
+        LambdaError,
+        generated::{ListTagsRequest, ListTagsResponse},
+        operation::{TagRequest, TaggedResource},
+    },
+    state::{KinesisMappingChange, LambdaCatalog, MappingChange, QueueMappingChange},
 };
-use stator_lambda_state::{KinesisMappingChange, LambdaCatalog, MappingChange, QueueMappingChange};
 
 impl ControlCall<'_, '_> {
     pub(super) async fn change_tags(&self, request: TagRequest) -> Body {

@@ -3,12 +3,14 @@
 use super::{Body, ControlCall, change_error};
 use stator_aws::model::ToJson;
 use stator_gateway::PublicService;
-use stator_lambda_api::{
-    FunctionReference, LambdaError,
-    generated::{ListFunctionUrlConfigsRequest, Operation, UpdateFunctionUrlConfigRequest},
-    operation::{create_url, describe_url, list_urls, read_function, update_url},
+use stator_lambda_model::{
+    api::{
+        FunctionReference, LambdaError,
+        generated::{ListFunctionUrlConfigsRequest, Operation, UpdateFunctionUrlConfigRequest},
+        operation::{create_url, describe_url, list_urls, read_function, update_url},
+    },
+    state::{FunctionUrl, LambdaCatalog, UrlChange},
 };
-use stator_lambda_state::{FunctionUrl, LambdaCatalog, UrlChange};
 
 pub(super) async fn answer(control: &ControlCall<'_, '_>, operation: Operation) -> Body {
     let (owner, environment) = (&control.owner, &control.functions.environment);

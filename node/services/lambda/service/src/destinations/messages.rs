@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use stator_aws::arn::Owner;
 use stator_functions::Outcome;
 use stator_item::Uuid;
-use stator_lambda_api::{function_arn, lineage};
+use stator_lambda_model::api::{function_arn, lineage};
 use stator_messaging::{Attribute, Envelope};
 use xxhash_rust::xxh3::xxh3_128;
 

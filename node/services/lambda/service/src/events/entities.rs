@@ -9,8 +9,10 @@ use stator_catalog::{Catalog, SystemTable};
 use stator_cluster::{Deadline, known_system_table};
 use stator_environment::BoxFuture;
 use stator_item::Token;
-use stator_lambda_api::lineage;
-use stator_lambda_state::{FunctionId, LambdaCatalog};
+use stator_lambda_model::{
+    api::lineage,
+    state::{FunctionId, LambdaCatalog},
+};
 use stator_messages::{Action, Append, Appended, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settlement, Stored};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, Targets};
 use std::{collections::BTreeMap, sync::Arc};

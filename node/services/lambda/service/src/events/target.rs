@@ -14,8 +14,10 @@ use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_item::Uuid;
-use stator_lambda_api::{FunctionReference, LambdaError, lineage, operation::EVENT_PAYLOAD_BYTES_MAX};
-use stator_lambda_state::Function;
+use stator_lambda_model::{
+    api::{FunctionReference, LambdaError, lineage, operation::EVENT_PAYLOAD_BYTES_MAX},
+    state::Function,
+};
 use stator_messages::{Appended, NewMessage};
 use stator_messaging::{Envelope, SendError, SendResults, Sender, Target, send_results};
 use std::sync::Arc;

@@ -8,18 +8,21 @@ use serde_json::Value as Json;
 use stator_aws::{Error, arn::Owner, model::Input, rest::HttpRequest};
 use stator_catalog::MappingId;
 use stator_gateway::{ANY_RESOURCE, Action, Call, Keys};
-use stator_lambda_api::{
-    FunctionReference, LayerReference, Operation,
-    generated::{
-        AddPermissionRequest, CreateEventSourceMappingRequest, CreateFunctionRequest, CreateFunctionUrlConfigRequest,
-        PutFunctionEventInvokeConfigRequest, PutProvisionedConcurrencyConfigRequest, PutRuntimeManagementConfigRequest,
-        TagResourceRequest, UntagResourceRequest, UpdateEventSourceMappingRequest, UpdateFunctionConfigurationRequest,
-        UpdateFunctionUrlConfigRequest,
+use stator_lambda_model::{
+    api::{
+        FunctionReference, LayerReference, Operation,
+        generated::{
+            AddPermissionRequest, CreateEventSourceMappingRequest, CreateFunctionRequest,
+            CreateFunctionUrlConfigRequest, PutFunctionEventInvokeConfigRequest,
+            PutProvisionedConcurrencyConfigRequest, PutRuntimeManagementConfigRequest, TagResourceRequest,
+            UntagResourceRequest, UpdateEventSourceMappingRequest, UpdateFunctionConfigurationRequest,
+            UpdateFunctionUrlConfigRequest,
+        },
+        layer_arn,
+        operation::TaggedResource,
     },
-    layer_arn,
-    operation::TaggedResource,
+    state::LambdaCatalog,
 };
-use stator_lambda_state::LambdaCatalog;
 use std::collections::BTreeMap;
 
 const URL_AUTH_TYPE: &str = "lambda:FunctionUrlAuthType";

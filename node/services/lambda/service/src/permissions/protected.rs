@@ -7,13 +7,17 @@ use super::{
 };
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, ResourcePolicy};
-use stator_eventbridge_state::Buses;
-use stator_lambda_api::{FunctionReference, operation::Destination};
-use stator_lambda_state::LambdaCatalog;
+use stator_eventbridge_model::state::Buses;
+use stator_lambda_model::{
+    api::{FunctionReference, operation::Destination},
+    state::LambdaCatalog,
+};
 use stator_policy::{Keys, Policy};
-use stator_sns_state::Topics;
-use stator_sqs_api::queue_arn;
-use stator_sqs_state::{Queue, Queues};
+use stator_sns_model::state::Topics;
+use stator_sqs_model::{
+    api::queue_arn,
+    state::{Queue, Queues},
+};
 use std::collections::BTreeMap;
 
 /// A resource with the inputs of an authorization decision.

@@ -3,8 +3,10 @@
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, MappingId, ResourcePolicy};
 use stator_gateway::{Resource, find_tag};
-use stator_lambda_api::{function_arn, mapping_arn, operation::policy_document};
-use stator_lambda_state::{Function, LambdaCatalog};
+use stator_lambda_model::{
+    api::{function_arn, mapping_arn, operation::policy_document},
+    state::{Function, LambdaCatalog},
+};
 use stator_policy::{Kind, Policy};
 use std::collections::BTreeMap;
 

@@ -6,12 +6,14 @@
 use super::{Protected, caller::lambda_action};
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
-use stator_dynamodb_api::operation::{ItemAccess, streams::label_text};
+use stator_dynamodb_model::api::operation::{ItemAccess, streams::label_text};
 use stator_iam::{Identity, LAMBDA_SERVICE, ServiceRole};
 use stator_item::{Item, TableId, Value};
-use stator_kinesis_state::Stream;
-use stator_lambda_api::{FunctionReference, function_arn};
-use stator_lambda_state::{FunctionVersion, LATEST, LambdaCatalog, ResolvedQualifier};
+use stator_kinesis_model::state::Stream;
+use stator_lambda_model::{
+    api::{FunctionReference, function_arn},
+    state::{FunctionVersion, LATEST, LambdaCatalog, ResolvedQualifier},
+};
 use stator_policy::{Action, Context, Keys, Kind, Policy};
 use std::collections::BTreeMap;
 

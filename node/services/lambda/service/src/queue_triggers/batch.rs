@@ -7,11 +7,13 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use stator_changelog::HOPS_MAX;
 use stator_environment::BoxFuture;
-use stator_lambda_state::ProcessingResult;
+use stator_lambda_model::{
+    state::ProcessingResult,
+    trigger::queue::{self, Message},
+};
 use stator_messages::{Action, BATCH_MAX, DueTime, Receipt, Settlement, Stored};
 use stator_messaging::{Messages, MessagesError, ReceiveOptions, retry_delay};
-use stator_sqs_api::message::{Selection, received};
-use stator_trigger::queue::{self, Message};
+use stator_sqs_model::api::message::{Selection, received};
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 const LONG_POLL: Duration = Duration::from_secs(20);

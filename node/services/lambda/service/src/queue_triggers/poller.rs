@@ -3,8 +3,10 @@
 use super::{DECISION_AGE_MAX, QueueTriggers, Source, batch::Batch};
 use parking_lot::Mutex;
 use stator_catalog::MappingId;
-use stator_lambda_state::ProcessingResult;
-use stator_trigger::queue::{GROWTH_INTERVAL, Scaling};
+use stator_lambda_model::{
+    state::ProcessingResult,
+    trigger::queue::{GROWTH_INTERVAL, Scaling},
+};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{Notify, watch};
 

@@ -3,11 +3,13 @@
 use super::*;
 use serde_json::json;
 use stator_catalog::{BillingSpec, ResourcePolicyChange, TableSpec};
-use stator_cluster::Consistency;
+use stator_cluster::{
+    Consistency,
+    system_tables::{number, text},
+};
 use stator_commands::items::Get;
 use stator_item::{Item, Key, KeyPart, row::decode_item};
-use stator_sqs_state::{Queue, QueueChange};
-use stator_system_tables::{number, text};
+use stator_sqs_model::state::{Queue, QueueChange};
 use stator_testkit::simulate;
 
 /// Creates the table `records`, and returns its ARN.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{FunctionCredentials, events::target::FunctionTarget};
 use stator_aws::arn::Owner;
-use stator_lambda_api::{generated::AddPermissionRequest, lineage, operation::add_permission};
+use stator_lambda_model::api::{generated::AddPermissionRequest, lineage, operation::add_permission};
 use stator_messages::Origin;
 use stator_testkit::simulate;
 

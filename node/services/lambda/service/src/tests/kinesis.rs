@@ -8,9 +8,11 @@ use stator_catalog::{MappingId, ResizeChange, SystemTable};
 use stator_changelog::HOPS_MAX;
 use stator_commands::messages::ListEntities;
 use stator_item::Token;
-use stator_kinesis_shards::{NewRecord, complete_change};
-use stator_kinesis_state::{NewStream, Record, Stream, StreamChange, StreamId, StreamMode, StreamUpdate, Streams};
-use stator_lambda_state::{
+use stator_kinesis_model::state::{
+    NewStream, Record, Stream, StreamChange, StreamId, StreamMode, StreamUpdate, Streams,
+};
+use stator_kinesis_service::shards::{NewRecord, complete_change};
+use stator_lambda_model::state::{
     Destination, KinesisMapping, KinesisMappingChange, KinesisStart, MappingSettings, ProcessingResult,
 };
 use stator_messages::EntityId;
@@ -73,7 +75,8 @@ impl<'c> TestStream<'c> {
             hops,
         };
         let (stream, records) = (self.get(), records.into_iter().map(new).collect());
-        let stored = stator_kinesis_shards::put(&self.0.functions().messages, &stream, records, self.0.deadline());
+        let stored =
+            stator_kinesis_service::shards::put(&self.0.functions().messages, &stream, records, self.0.deadline());
         stored.await.unwrap().into_iter().map(|one| one.unwrap().to_string()).collect()
     }
 
@@ -211,7 +214,7 @@ fn mapping_passes_a_resharding_while_the_quota_is_used_up() {
         let record = Record { partition_key: "a".to_owned(), data: "refused".into() };
         let records = vec![NewRecord { record, explicit_hash_key: None, hops: 0 }];
         let (messages, by) = (&cluster.functions().messages, cluster.deadline());
-        let stored = stator_kinesis_shards::put(messages, &stream.get(), records, by).await;
+        let stored = stator_kinesis_service::shards::put(messages, &stream.get(), records, by).await;
         assert!(!matches!(stored.as_deref(), Ok([Ok(_)])), "the quota should be used up");
         stream.map(ID, KinesisStart::TrimHorizon, defaults()).await;
         assert_eq!(wait_for_data(&cluster, 2).await.len(), 2);

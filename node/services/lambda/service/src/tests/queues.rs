@@ -4,11 +4,15 @@ use super::*;
 use serde_json::json;
 use stator_catalog::{MappingId, ResourcePolicy};
 use stator_changelog::HOPS_MAX;
-use stator_lambda_api::lineage;
-use stator_lambda_state::{ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings};
+use stator_lambda_model::{
+    api::lineage,
+    state::{ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings},
+};
 use stator_messages::{Append, Mode};
-use stator_sqs_api::message::{Content, message_id};
-use stator_sqs_state::{Queue, QueueChange, Queues};
+use stator_sqs_model::{
+    api::message::{Content, message_id},
+    state::{Queue, QueueChange, Queues},
+};
 use stator_testkit::simulate;
 
 const ID: MappingId = MappingId(1);

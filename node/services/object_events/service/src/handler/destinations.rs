@@ -1,16 +1,18 @@
 //! Checks that the destinations of a new configuration exist and allow the bucket. Each delivery is authorized again.
 
 use super::Answer;
-use crate::PRINCIPAL;
+use crate::{
+    PRINCIPAL,
+    state::{Configuration, DestinationKind, bucket_arn, invalid_argument},
+};
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, ResourcePolicy};
 use stator_gateway::Gateway;
-use stator_lambda_state::LambdaCatalog;
+use stator_lambda_model::state::LambdaCatalog;
 use stator_messaging::Sender;
-use stator_object_events_state::{Configuration, DestinationKind, bucket_arn, invalid_argument};
 use stator_policy::{Action, Keys, Kind, Policy};
-use stator_sns_state::Topics;
-use stator_sqs_state::Queues;
+use stator_sns_model::state::Topics;
+use stator_sqs_model::state::Queues;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The inputs of the decision on a delivery.

@@ -1,9 +1,9 @@
 //! Recognizes the requests of S3, which must have the bucket in their path.
 
+use crate::state::{api, webhook};
 use http::{Method, request};
 use stator_aws::{ErrorResponse, rest};
 use stator_gateway::signed_service;
-use stator_object_events_state::{api, webhook};
 
 const BUCKET_BYTES_MAX: usize = 255;
 

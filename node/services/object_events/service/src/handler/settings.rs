@@ -5,6 +5,11 @@ use crate::{
     entity::{SETTINGS, test_message},
     listing::ListingError,
     polling::{PollError, Poller, Snapshot, Unconfirmed},
+    state::{
+        BucketChange, BucketRefusal, BucketUpdate, Configuration, NotifyingBuckets, Source,
+        api::{self, BucketStatus, EventSource, INTERVALS_S, NewSource},
+        bucket_arn, invalid_argument,
+    },
 };
 use stator_aws::{Error, ErrorResponse};
 use stator_catalog::{Catalog, CatalogRefusal};
@@ -13,11 +18,6 @@ use stator_environment::Bucket;
 use stator_gateway::{Call, Keys};
 use stator_messages::{Append, EntityId, Mode};
 use stator_messaging::Backlog;
-use stator_object_events_state::{
-    BucketChange, BucketRefusal, BucketUpdate, Configuration, NotifyingBuckets, Source,
-    api::{self, BucketStatus, EventSource, INTERVALS_S, NewSource},
-    bucket_arn, invalid_argument,
-};
 use std::{sync::Arc, time::Duration};
 
 /// The time for the first listing of a bucket. SDKs wait a minute for a response.

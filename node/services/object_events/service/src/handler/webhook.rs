@@ -6,6 +6,7 @@ use super::{Answer, action};
 use crate::{
     entity::{SETTINGS, event_messages},
     polling::PollError,
+    state::{Bucket, NotifyingBuckets, ObjectEvent, Source, bucket_arn, invalid_argument, webhook},
 };
 use sha2::{Digest, Sha256};
 use stator_aws::{Error, rest};
@@ -14,9 +15,6 @@ use stator_cluster::Deadline;
 use stator_gateway::Call;
 use stator_messages::{Append, BATCH_MAX};
 use stator_messaging::Messages;
-use stator_object_events_state::{
-    Bucket, NotifyingBuckets, ObjectEvent, Source, bucket_arn, invalid_argument, webhook,
-};
 use stator_policy::{Caller, Kind, Policy};
 use std::{
     collections::BTreeMap,

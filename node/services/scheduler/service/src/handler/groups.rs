@@ -1,10 +1,12 @@
 //! The operations on schedule groups and their tags.
 
 use super::{Answer, Named, Request};
+use crate::{
+    api::{Operation, generated::*, group_arn, refused, tags_of},
+    state::{Group, GroupChange, GroupRefusal, Groups, Tags},
+};
 use stator_aws::{model::Timestamp, pagination};
 use stator_gateway::{ANY_RESOURCE, Keys};
-use stator_scheduler_api::{Operation, generated::*, group_arn, refused, tags_of};
-use stator_scheduler_state::{Group, GroupChange, GroupRefusal, Groups, Tags};
 use std::sync::Arc;
 
 pub(super) const PAGE_MAX: usize = 100;

@@ -3,7 +3,14 @@
 use super::{Answer, Named, Request, groups::PAGE_MAX};
 use crate::{
     PRINCIPAL,
+    api::{
+        Operation,
+        generated::*,
+        group_arn, invalid,
+        schedules::{describe, schedule_of, state_of, summarize},
+    },
     entities::{SCHEDULE, entity, offset_ms},
+    state::{DEFAULT_GROUP, Group, Groups, Schedule},
     store::{self, StoreError},
 };
 use stator_aws::{memory, pagination};
@@ -12,13 +19,6 @@ use stator_gateway::{ANY_RESOURCE, Keys, RequestMemory, Resource};
 use stator_iam::ServiceRole;
 use stator_item::Token;
 use stator_messages::EntityId;
-use stator_scheduler_api::{
-    Operation,
-    generated::*,
-    group_arn, invalid,
-    schedules::{describe, schedule_of, state_of, summarize},
-};
-use stator_scheduler_state::{DEFAULT_GROUP, Group, Groups, Schedule};
 use std::sync::Arc;
 
 /// The most pages of entities that one ListSchedules request reads.

@@ -1,7 +1,7 @@
 //! Bounds the memory of the HTTP requests that a node has in flight.
 
 use parking_lot::Mutex;
-use stator_sns_state::Id;
+use stator_sns_model::state::Id;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 

@@ -8,13 +8,15 @@ use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_item::{NodeId, Uuid};
 use stator_messaging::{Attribute, Envelope};
-use stator_sns_api::{
-    attributes::is_true,
-    message::{AttributeKind, Message},
-    names,
-    notification::{self, Notification, Sign, Unsigned},
+use stator_sns_model::{
+    api::{
+        attributes::is_true,
+        message::{AttributeKind, Message},
+        names,
+        notification::{self, Notification, Sign, Unsigned},
+    },
+    state::{Protocol, Subscription, Topic, attribute::RAW_MESSAGE_DELIVERY},
 };
-use stator_sns_state::{Protocol, Subscription, Topic, attribute::RAW_MESSAGE_DELIVERY};
 use std::sync::Arc;
 
 /// The most attributes of a message in a queue.
@@ -77,8 +79,10 @@ impl Recipient {
             }
             _ if self.is_raw() && fits_queue => {
                 let attributes = message.attributes.clone().into_iter();
-                let convert =
-                    |one: stator_sns_api::message::Attribute| Attribute { data_type: one.data_type, value: one.value };
+                let convert = |one: stator_sns_model::api::message::Attribute| Attribute {
+                    data_type: one.data_type,
+                    value: one.value,
+                };
                 envelope.attributes = attributes.map(|(name, attribute)| (name, convert(attribute))).collect();
                 Bytes::copy_from_slice(message.text_for(protocol).as_bytes())
             }

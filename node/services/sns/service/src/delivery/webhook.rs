@@ -13,11 +13,13 @@ use parking_lot::Mutex;
 use stator_environment::BoxFuture;
 use stator_item::Uuid;
 use stator_messages::{Action, DueTime};
-use stator_sns_api::{
-    delivery_policy::{DeliveryPolicy, RETRY_TIME_MAX},
-    webhook_url::WebhookUrl,
+use stator_sns_model::{
+    api::{
+        delivery_policy::{DeliveryPolicy, RETRY_TIME_MAX},
+        webhook_url::WebhookUrl,
+    },
+    state::Id,
 };
-use stator_sns_state::Id;
 use std::{
     collections::BTreeMap,
     fmt::Debug,

@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 use stator_audit::truncate_text;
 use stator_aws::{query::Parameters, rest};
 use stator_gateway::parameter_name;
-use stator_sns_api::{
+use stator_sns_model::api::{
     generated::{AddPermissionInput, CreateTopicInput, SubscribeInput, TagResourceRequest, UntagResourceRequest},
     webhook_url::WebhookUrl,
 };

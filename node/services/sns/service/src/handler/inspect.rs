@@ -9,11 +9,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use stator_aws::{model::Timestamp, query::QueryError};
 use stator_messages::{Mode, Stored};
 use stator_messaging::Backlog;
-use stator_sns_api::{
-    generated::{StatorInspectTopicInput, StatorInspectTopicResponse, UndeliveredMessage},
-    names, refusal_error,
+use stator_sns_model::{
+    api::{
+        generated::{StatorInspectTopicInput, StatorInspectTopicResponse, UndeliveredMessage},
+        names, refusal_error,
+    },
+    state::{Topic, TopicRefusal},
 };
-use stator_sns_state::{Topic, TopicRefusal};
 
 /// The most characters of a message that the response shows.
 const MESSAGE_CHARACTERS_MAX: usize = 4_096;

@@ -17,16 +17,18 @@ use stator_aws::{
 };
 use stator_gateway::Call;
 use stator_item::Uuid;
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_messages::Appended;
 use stator_messaging::Repeatable;
-use stator_sns_api::{
-    Operation,
-    generated::*,
-    message::{self, Message},
-    names, notification, refusal_error,
+use stator_sns_model::{
+    api::{
+        Operation,
+        generated::*,
+        message::{self, Message},
+        names, notification, refusal_error,
+    },
+    state::{Topic, TopicRefusal},
 };
-use stator_sns_state::{Topic, TopicRefusal};
 
 /// The longest trace header that is passed on, as in X-Ray.
 const TRACE_BYTES_MAX: usize = 256;

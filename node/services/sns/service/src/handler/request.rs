@@ -12,8 +12,10 @@ use stator_catalog::{Catalog, CatalogRefusal, ResourcePolicy};
 use stator_gateway::{Action, Call, Keys, Resource, find_tag};
 use stator_messages::{EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError};
-use stator_sns_api::{Operation, generated::errors, names, refusal_error};
-use stator_sns_state::{Topic, TopicChange, TopicRefusal, Topics, Update};
+use stator_sns_model::{
+    api::{Operation, generated::errors, names, refusal_error},
+    state::{Topic, TopicChange, TopicRefusal, Topics, Update},
+};
 
 /// A topic as the resource of an action. It may not exist.
 pub(super) struct TopicResource<'a> {

@@ -10,15 +10,17 @@ use stator_catalog::Secret;
 use stator_gateway::{ANY_RESOURCE, Keys};
 use stator_messages::{Append, NewMessage};
 use stator_policy::{Caller, Kind, Policy};
-use stator_sns_api::{
-    attributes,
-    generated::{self as wire, *},
-    invalid, names, refusal_error,
-    webhook_url::{WebhookUrl, without_password},
-};
-use stator_sns_state::{
-    Attributes, Confirmation, ConfirmationState, Id, Protocol, Subscription, Topic, TopicRefusal, Update,
-    attribute::REDRIVE_POLICY,
+use stator_sns_model::{
+    api::{
+        attributes,
+        generated::{self as wire, *},
+        invalid, names, refusal_error,
+        webhook_url::{WebhookUrl, without_password},
+    },
+    state::{
+        Attributes, Confirmation, ConfirmationState, Id, Protocol, Subscription, Topic, TopicRefusal, Update,
+        attribute::REDRIVE_POLICY,
+    },
 };
 use std::time::Duration;
 use subtle::ConstantTimeEq;

@@ -6,13 +6,15 @@ use futures::{StreamExt, TryStreamExt, stream};
 use stator_aws::{pagination, query::QueryError, tags::Tags};
 use stator_catalog::ResourcePolicy;
 use stator_gateway::{ANY_RESOURCE, Keys};
-use stator_sns_api::{
-    access_policy,
-    attributes::{self, FIFO_TOPIC, POLICY},
-    generated::{self as wire, *},
-    invalid, names,
+use stator_sns_model::{
+    api::{
+        access_policy,
+        attributes::{self, FIFO_TOPIC, POLICY},
+        generated::{self as wire, *},
+        invalid, names,
+    },
+    state::{Attributes, Id, Topic, TopicChange, Update},
 };
-use stator_sns_state::{Attributes, Id, Topic, TopicChange, Update};
 
 /// The number of topics or subscriptions in a page, as in AWS.
 pub(super) const PAGE_LENGTH: usize = 100;

@@ -14,7 +14,7 @@ use stator_gateway::{Authentication, Gateway, GatewayDeps, Peer, Probes, Service
 use stator_item::{TableId, Token};
 use stator_messaging::{Envelope, Messages, Messaging, SendError, SendResults, Sender, Target};
 use stator_signer::Signer;
-use stator_sns_state::Topics;
+use stator_sns_model::state::Topics;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
 use std::{
     collections::BTreeMap,
@@ -243,7 +243,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub async fn start(count: u64) -> Cluster {
-        stator_sns_state::register();
+        stator_sns_model::state::register();
         let (queues, web) = (Arc::<Queues>::default(), Arc::<Web>::default());
         let (target, webhook_hosts) = (queues.clone(), AllowedHosts(vec!["*.example".parse().unwrap()]));
         let settings = Settings { webhook_hosts, http_client: Some(web.clone()), ..Settings::default() };

@@ -7,17 +7,19 @@ use futures::FutureExt;
 use stator_aws::{Error, model::ToJson};
 use stator_catalog::Catalog;
 use stator_gateway::wait_for_end_of_overdraft;
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_messages::{Action, Appended, DueTime, Mode, NewMessage, Refusal, Settlement, Stored};
 use stator_messaging::{MessagesError, ReceiveOptions, Repeatable};
-use stator_sqs_api::{
-    SqsError, attributes,
-    generated::*,
-    message::{self, Content, Selection},
-    queue_name_of_url, receipt,
-    requests::{self, BATCH_MAX, Outgoing, ReceiveParameters},
+use stator_sqs_model::{
+    api::{
+        SqsError, attributes,
+        generated::*,
+        message::{self, Content, Selection},
+        queue_name_of_url, receipt,
+        requests::{self, BATCH_MAX, Outgoing, ReceiveParameters},
+    },
+    state::{MESSAGE_BYTES_MAX, Queue, Queues},
 };
-use stator_sqs_state::{MESSAGE_BYTES_MAX, Queue, Queues};
 use std::time::Duration;
 use tokio::sync::Notify;
 

@@ -8,10 +8,10 @@ use stator_cluster::ChangeError;
 use stator_gateway::Keys;
 use stator_messages::{EntityId, Mode, Refusal};
 use stator_messaging::MessagesError;
-use stator_sqs_api::{
-    Operation, SqsError, attributes, check_queue_name, generated::*, permissions, queue_name_of_url, requests,
+use stator_sqs_model::{
+    api::{Operation, SqsError, attributes, check_queue_name, generated::*, permissions, queue_name_of_url, requests},
+    state::{Queue, QueueChange, QueueRefusal, Queues},
 };
-use stator_sqs_state::{Queue, QueueChange, QueueRefusal, Queues};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The most attempts of a change that conflicts with others.

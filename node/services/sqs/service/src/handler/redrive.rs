@@ -6,8 +6,10 @@ use crate::move_tasks::{COMMIT_ATTEMPTS_MAX, MoveTask, MoveTasks, SOURCE_OPERATI
 use stator_aws::{Error, arn::Owner};
 use stator_item::Uuid;
 use stator_messages::{EntityId, Mode};
-use stator_sqs_api::{Operation, SqsError, check_queue_name, generated::*, queue_arn, queue_name_of_arn, requests};
-use stator_sqs_state::{Queue, Queues};
+use stator_sqs_model::{
+    api::{Operation, SqsError, check_queue_name, generated::*, queue_arn, queue_name_of_arn, requests},
+    state::{Queue, Queues},
+};
 
 const RATE_MAX: u64 = 500;
 

@@ -10,8 +10,10 @@ use stator_cluster::Deadline;
 use stator_gateway::{Action, Call, Keys, Resource, find_tag};
 use stator_messages::Refusal;
 use stator_messaging::{Messages, MessagesError};
-use stator_sqs_api::{Operation, SqsError, generated::errors, queue_arn};
-use stator_sqs_state::{QUEUE_BYTES_MAX, Queue, Queues};
+use stator_sqs_model::{
+    api::{Operation, SqsError, generated::errors, queue_arn},
+    state::{QUEUE_BYTES_MAX, Queue, Queues},
+};
 use std::sync::Arc;
 
 /// A request that is being answered.

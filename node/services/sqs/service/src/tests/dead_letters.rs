@@ -3,7 +3,7 @@ use crate::{entity, forwarder::Forwarder, metrics::MoveMetrics, move_tasks::task
 use stator_catalog::SystemTable;
 use stator_messages::{EntityId, Mode};
 use stator_messaging::Batch;
-use stator_sqs_state::QUEUE_BYTES_MAX;
+use stator_sqs_model::state::QUEUE_BYTES_MAX;
 use stator_testkit::simulate;
 
 /// Creates `source` with a dead-letter queue, and sends messages to it.
@@ -33,7 +33,7 @@ async fn set_bytes_max(api: &Api, name: &str, bytes_max: u64) {
     let settings =
         stator_messages::Settings { bytes_max, version: queue.version + 1, ..Queues::default().settings(&queue) };
     entity::configure(&api.messages, queue.entity, settings, api.gateway.request_deadline()).await.unwrap();
-    let change = stator_sqs_state::QueueChange::Update(Box::new(queue));
+    let change = stator_sqs_model::state::QueueChange::Update(Box::new(queue));
     api.catalog.change(change.into(), api.gateway.request_deadline()).await.unwrap();
 }
 

@@ -71,7 +71,7 @@ fn target_stores_a_repeated_batch_once_and_stops_after_its_invalid_messages() {
 
 #[test]
 fn batch_that_is_too_large_for_one_write_is_split() {
-    let content = stator_sqs_api::message::Content { body: "x".repeat(900_000), ..Default::default() };
+    let content = stator_sqs_model::api::message::Content { body: "x".repeat(900_000), ..Default::default() };
     let parts = split_into_writes(std::iter::repeat_n(content.to_new_message(&Queue::new("q", 1, 0), None, 0), 9));
     assert_eq!(parts.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 1]);
 }

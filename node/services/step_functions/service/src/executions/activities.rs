@@ -19,9 +19,11 @@ use stator_environment::BoxFuture;
 use stator_item::Token;
 use stator_messages::{Action, Append, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settings, Settlement};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, ReceiveOptions, Targets, retry_delay};
-use stator_step_functions_api::arns;
-use stator_step_functions_language::{Failure, Input, Json, TaskId};
-use stator_step_functions_state::{Activity, Workflows};
+use stator_step_functions_model::{
+    api::arns,
+    language::{Failure, Input, Json, TaskId},
+    state::{Activity, Workflows},
+};
 use std::{sync::Arc, time::Duration};
 
 const ACTIVITY: Kind =

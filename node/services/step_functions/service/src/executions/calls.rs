@@ -14,8 +14,10 @@ use stator_cluster::Deadline;
 use stator_environment::ScopedTask;
 use stator_messages::Origin;
 use stator_messaging::retry_delay;
-use stator_step_functions_language::{Event, Failure, Input, Json, Resource, Task, TaskId};
-use stator_step_functions_state::{LogLevel, Logging};
+use stator_step_functions_model::{
+    language::{Event, Failure, Input, Json, Resource, Task, TaskId},
+    state::{LogLevel, Logging},
+};
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 

@@ -3,7 +3,7 @@
 use super::{Error, time_left};
 use stator_cluster::Deadline;
 use stator_environment::Environment;
-use stator_step_functions_language::Json;
+use stator_step_functions_model::language::Json;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 

@@ -16,8 +16,10 @@ use stator_iam::ServiceRole;
 use stator_item::Uuid;
 use stator_messages::Commit;
 use stator_messaging::{SendError, Sender};
-use stator_step_functions_api::arns;
-use stator_step_functions_language::{Failure, Json, Pattern, Resource, Task};
+use stator_step_functions_model::{
+    api::arns,
+    language::{Failure, Json, Pattern, Resource, Task},
+};
 use std::sync::Arc;
 
 /// Returns whether a resource is `states:startExecution`, with any pattern.

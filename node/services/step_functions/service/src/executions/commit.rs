@@ -15,7 +15,7 @@ use bytes::Bytes;
 use stator_cluster::Deadline;
 use stator_messages::{Commit, DueTime, Header, NewMessage};
 use stator_messaging::retry_delay;
-use stator_step_functions_language::{
+use stator_step_functions_model::language::{
     Context, Disposition, Event, EventType, Input, Json, Task, encode_events, split_events,
 };
 

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use stator_catalog::{Catalog, SystemTable};
 use stator_cluster::Deadline;
 use stator_jobs::Job;
-use stator_step_functions_state::{WorkflowChange, Workflows};
+use stator_step_functions_model::state::{WorkflowChange, Workflows};
 use std::{sync::Arc, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

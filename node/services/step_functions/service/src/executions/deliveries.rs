@@ -10,7 +10,7 @@ use stator_environment::BoxFuture;
 use stator_format::decode;
 use stator_messages::{Action, DueTime, EntityId, Settlement, Stored};
 use stator_messaging::{Batch, EntityHandler, Kind, Targets};
-use stator_step_functions_language::Input;
+use stator_step_functions_model::language::Input;
 use std::{
     sync::{
         Arc,

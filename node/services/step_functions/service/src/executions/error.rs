@@ -3,7 +3,7 @@
 use stator_format::FormatError;
 use stator_messages::Refusal;
 use stator_messaging::MessagesError;
-use stator_step_functions_language::DecodeError;
+use stator_step_functions_model::language::DecodeError;
 
 /// The reason why an operation failed. The text is the API's error message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

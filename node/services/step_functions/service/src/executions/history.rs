@@ -2,8 +2,10 @@
 
 use super::{Error, Executions, Page, PageRequest, records::history_row, standard_entity, store};
 use stator_cluster::Deadline;
-use stator_step_functions_language::{Event, decode_events, encode_events};
-use stator_step_functions_state::Machine;
+use stator_step_functions_model::{
+    language::{Event, decode_events, encode_events},
+    state::Machine,
+};
 
 /// The size at which a page ends, and the most bytes of rows in one read.
 const PAGE_BYTES: u64 = 1 << 20;

@@ -12,9 +12,11 @@ use super::{
 use crate::metrics::StatusLabel;
 use stator_cluster::Deadline;
 use stator_item::Uuid;
-use stator_step_functions_api::arns;
-use stator_step_functions_language::{Context, Input, Json, Outcome, State, StateTest, Task, TestProgress, TestResult};
-use stator_step_functions_state::Machine;
+use stator_step_functions_model::{
+    api::arns,
+    language::{Context, Input, Json, Outcome, State, StateTest, Task, TestProgress, TestResult},
+    state::Machine,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 

@@ -3,8 +3,10 @@
 use super::{Error, Executions, records::Identity, revisions::Program, token::TaskToken};
 use stator_cluster::Deadline;
 use stator_environment::Environment;
-use stator_step_functions_expressions::jsonata::Jsonata;
-use stator_step_functions_language::{Context, Failure, Input, State};
+use stator_step_functions_model::{
+    expressions::jsonata::Jsonata,
+    language::{Context, Failure, Input, State},
+};
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,

@@ -3,7 +3,7 @@
 //! They only avoid repeated calls. The state version of each commit makes sure that one result is taken.
 
 use serde::{Deserialize, Serialize};
-use stator_step_functions_language::{Task, TaskId};
+use stator_step_functions_model::language::{Task, TaskId};
 use std::time::Duration;
 
 /// The duration of a lease. After a node has died, its tasks wait at most this long for another.

@@ -8,11 +8,10 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures::future::try_join_all;
 use stator_aws::arn::hashed_uuid;
 use stator_catalog::SystemTable;
-use stator_cluster::{Consistency, Deadline};
+use stator_cluster::{Consistency, Deadline, system_tables::PageOptions};
 use stator_expression::{Comparator, Condition, Operand, Path, RangeCondition, Test};
 use stator_item::{Item, Number, TableId, Value};
-use stator_step_functions_state::Machine;
-use stator_system_tables::PageOptions;
+use stator_step_functions_model::state::Machine;
 
 const SHARDS: u128 = 8;
 const SUMMARY: &str = "s";
@@ -102,7 +101,7 @@ fn decode_item(item: &Item) -> Result<Summary, Error> {
 fn parse_token(token: &str) -> Option<String> {
     let key = String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()?;
     let (time, name) = key.split_once('/')?;
-    let is_valid = u64::from_str_radix(time, 16).is_ok() && stator_step_functions_api::arns::is_name(name);
+    let is_valid = u64::from_str_radix(time, 16).is_ok() && stator_step_functions_model::api::arns::is_name(name);
     is_valid.then_some(key)
 }
 

@@ -8,7 +8,7 @@ use stator_format::Record;
 use stator_item::Token;
 use stator_messages::{DeliveryId, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settings};
 use stator_messaging::Kind;
-use stator_step_functions_language::{Json, Outcome};
+use stator_step_functions_model::language::{Json, Outcome};
 
 pub(super) const EXECUTION: Kind = Kind {
     number: 15,

@@ -17,8 +17,10 @@ use stator_environment::BoxFuture;
 use stator_format::decode;
 use stator_messages::{Action, Commit, DueTime, EntityId, Refusal, Settlement};
 use stator_messaging::{Batch, EntityHandler, Kind, Messages, MessagesError, Targets, retry_delay};
-use stator_step_functions_language::{Context, Definition, Input, MachineType, State, Step};
-use stator_step_functions_state::{Machine, Revision, Workflows};
+use stator_step_functions_model::{
+    language::{Context, Definition, Input, MachineType, State, Step},
+    state::{Machine, Revision, Workflows},
+};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -65,7 +67,7 @@ pub(super) struct Program {
 impl Program {
     /// Runs one step, and remembers if its expressions were costly.
     pub fn step(&self, state: &mut State, input: Input, context: &Context<'_>) -> Step {
-        let step = stator_step_functions_language::step(&self.definition, state, input, context);
+        let step = stator_step_functions_model::language::step(&self.definition, state, input, context);
         if step.work > INLINE_WORK_MAX {
             self.has_costly_steps.store(true, Ordering::Relaxed);
         }

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use stator_cluster::Deadline;
 use stator_messages::{EntityId, Header};
 use stator_messaging::retry_delay;
-use stator_step_functions_language::{Failure, Input, Json, Task};
+use stator_step_functions_model::language::{Failure, Input, Json, Task};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,

@@ -18,9 +18,11 @@ use stator_item::Uuid;
 use stator_messages::EntityId;
 use stator_messaging::{Envelope, SendError, SendResults, Sender, Target};
 use stator_mutants::Mutant;
-use stator_step_functions_api::arns::{self, Named};
-use stator_step_functions_language::{Json, MAX_PAYLOAD_BYTES};
-use stator_step_functions_state::Machine;
+use stator_step_functions_model::{
+    api::arns::{self, Named},
+    language::{Json, MAX_PAYLOAD_BYTES},
+    state::Machine,
+};
 use std::{sync::Arc, time::Duration};
 
 /// The delays after conflicts with a deleted entity. They grow, as the entity may be waiting for its trim.

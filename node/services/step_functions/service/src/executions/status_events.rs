@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use stator_aws::arn::hashed_uuid;
 use stator_catalog::Catalog;
-use stator_eventbridge_state::{Buses, DEFAULT_BUS};
+use stator_eventbridge_model::state::{Buses, DEFAULT_BUS};
 use stator_messages::Stored;
 use stator_messaging::{Batch, Envelope, SendError, Sender, Targets};
-use stator_step_functions_language::Json;
+use stator_step_functions_model::language::Json;
 
 /// The most bytes of escaped input and output in an event. As at AWS, the input is the first to be left out.
 const DATA_BYTES_MAX: usize = 248 << 10;

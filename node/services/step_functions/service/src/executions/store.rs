@@ -13,7 +13,7 @@ use stator_cluster::Deadline;
 use stator_format::{Record, decode};
 use stator_messages::{EntityId, Header};
 use stator_messaging::Messages;
-use stator_step_functions_language::State;
+use stator_step_functions_model::language::State;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The most rows of the interpreter's state in one read. The reply has at most 4 MiB.

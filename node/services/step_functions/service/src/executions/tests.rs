@@ -16,9 +16,11 @@ use stator_catalog::{Change, PartitionDescription, SystemTable};
 use stator_environment::BoxFuture;
 use stator_messages::Origin;
 use stator_messaging::{Envelope, SendError, SendResults, Sender, Target, Targets};
-use stator_step_functions_expressions::jsonata::{self, InProcess};
-use stator_step_functions_language::{Definition, Event, EventType, MachineType, check_history};
-use stator_step_functions_state::{Configuration, DefinitionText, Logging, WorkflowChange};
+use stator_step_functions_model::{
+    expressions::jsonata::{self, InProcess},
+    language::{Definition, Event, EventType, MachineType, check_history},
+    state::{Configuration, DefinitionText, Logging, WorkflowChange},
+};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
 use std::sync::{
@@ -135,8 +137,8 @@ fn run(nodes: u64, test: impl AsyncFnOnce(&mut Cluster)) {
 }
 
 fn run_with(Options { nodes, settings, messaging }: Options, test: impl AsyncFnOnce(&mut Cluster)) {
-    stator_step_functions_state::register();
-    stator_eventbridge_state::register();
+    stator_step_functions_model::state::register();
+    stator_eventbridge_model::state::register();
     simulate(1, async {
         let world = Arc::<World>::default();
         let shared = world.clone();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use stator_item::Uuid;
 use stator_messages::EntityId;
-use stator_step_functions_language::TaskId;
+use stator_step_functions_model::language::TaskId;
 use std::fmt;
 use subtle::ConstantTimeEq;
 

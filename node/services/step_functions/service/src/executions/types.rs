@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use stator_step_functions_language::{Failure, Json, Outcome};
+use stator_step_functions_model::language::{Failure, Json, Outcome};
 
 /// A request to start an execution.
 #[derive(Clone, Debug)]

@@ -8,14 +8,16 @@ use super::{
 use stator_aws::{model::Timestamp, pagination};
 use stator_catalog::Catalog;
 use stator_gateway::{ANY_RESOURCE, RequestMemory};
-use stator_step_functions_api::{
-    arns::{Named, activity_arn, activity_name, check_name},
-    generated::*,
-    machines::{check_encryption, default_encryption},
-    page_size,
+use stator_step_functions_model::{
+    api::{
+        arns::{Named, activity_arn, activity_name, check_name},
+        generated::*,
+        machines::{check_encryption, default_encryption},
+        page_size,
+    },
+    language::Failure,
+    state::{Activity, ResourceName, WorkflowChange, Workflows},
 };
-use stator_step_functions_language::Failure;
-use stator_step_functions_state::{Activity, ResourceName, WorkflowChange, Workflows};
 use std::time::Duration;
 
 /// The longest time after which a long poll notices that its credentials have expired.

@@ -7,8 +7,10 @@ use super::{
 use crate::{executions::TestRequest, tasks};
 use stator_aws::{ErrorResponse, memory};
 use stator_gateway::{ANY_RESOURCE, RequestMemory};
-use stator_step_functions_api::{arns::check_role, generated::*, invalid, machines::is_express, page_size};
-use stator_step_functions_language::{Definition, Diagnostic, InspectionLevel, MachineType, StateTest, TaskDefinition};
+use stator_step_functions_model::{
+    api::{arns::check_role, generated::*, invalid, machines::is_express, page_size},
+    language::{Definition, Diagnostic, InspectionLevel, MachineType, StateTest, TaskDefinition},
+};
 
 /// The most diagnostics in the message of an `InvalidDefinition` error.
 const QUOTED_DIAGNOSTICS_MAX: usize = 10;

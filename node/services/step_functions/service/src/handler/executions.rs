@@ -11,14 +11,16 @@ use stator_aws::{
 };
 use stator_gateway::RequestMemory;
 use stator_messaging::Repeatable;
-use stator_step_functions_api::{
-    arns::{check_name, execution_arn, execution_names, machine_arn, machine_name},
-    generated::*,
-    invalid,
-    machines::{describe_revision, includes_data},
-    page_size,
+use stator_step_functions_model::{
+    api::{
+        arns::{check_name, execution_arn, execution_names, machine_arn, machine_name},
+        generated::*,
+        invalid,
+        machines::{describe_revision, includes_data},
+        page_size,
+    },
+    language::{Failure, Json},
 };
-use stator_step_functions_language::{Failure, Json};
 
 /// Validates the members that both ways to start an execution have.
 async fn start_of(

@@ -9,13 +9,15 @@ use super::{
 use crate::tasks;
 use stator_aws::{model::Timestamp, pagination};
 use stator_gateway::{ANY_RESOURCE, RequestMemory};
-use stator_step_functions_api::{
-    arns::{Named, machine_arn, machine_name},
-    generated::*,
-    machines::{self, configuration_of, is_express, revision_id, summarize, update_of},
-    page_size,
+use stator_step_functions_model::{
+    api::{
+        arns::{Named, machine_arn, machine_name},
+        generated::*,
+        machines::{self, configuration_of, is_express, revision_id, summarize, update_of},
+        page_size,
+    },
+    state::{LogLevel, Logging, Machine, ResourceName, WorkflowChange, Workflows},
 };
-use stator_step_functions_state::{LogLevel, Logging, Machine, ResourceName, WorkflowChange, Workflows};
 use std::sync::Arc;
 
 /// Like [`Request::machine`], but always asks the catalog's leader.

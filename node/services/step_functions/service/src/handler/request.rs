@@ -9,15 +9,17 @@ use stator_aws::{Error, ErrorResponse, arn::Owner, memory, model::Exception};
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_gateway::{Action, Call, Context, RequestMemory, Resource, find_tag, transport::shed};
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
-use stator_step_functions_api::{
-    Operation,
-    arns::{Named, activity_arn, execution_arn, machine_arn},
-    generated::{SIGNING_NAME, errors},
-    refused,
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
+use stator_step_functions_model::{
+    api::{
+        Operation,
+        arns::{Named, activity_arn, execution_arn, machine_arn},
+        generated::{SIGNING_NAME, errors},
+        refused,
+    },
+    language::{Json, MAX_PAYLOAD_BYTES},
+    state::{Activity, Machine, WorkflowChange, WorkflowOutcome, Workflows},
 };
-use stator_step_functions_language::{Json, MAX_PAYLOAD_BYTES};
-use stator_step_functions_state::{Activity, Machine, WorkflowChange, WorkflowOutcome, Workflows};
 use std::sync::Arc;
 
 /// The most bytes of a trace header, as in the model. A longer one is dropped.

@@ -5,13 +5,15 @@ use super::{
     request::{IamResource, Request, action},
 };
 use stator_gateway::Keys;
-use stator_step_functions_api::{
-    Operation,
-    arns::{Named, invalid_arn, resolve},
-    generated::*,
-    refused, tags_of,
+use stator_step_functions_model::{
+    api::{
+        Operation,
+        arns::{Named, invalid_arn, resolve},
+        generated::*,
+        refused, tags_of,
+    },
+    state::{ResourceName, Tags, WorkflowChange, WorkflowRefusal, Workflows},
 };
-use stator_step_functions_state::{ResourceName, Tags, WorkflowChange, WorkflowRefusal, Workflows};
 
 fn request_tags(tags: &Tags) -> Keys {
     Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))

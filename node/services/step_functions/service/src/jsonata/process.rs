@@ -2,7 +2,7 @@
 
 use super::protocol::{self, REPLY_BYTES_MAX, Reply, WORKER_ARGUMENT};
 use rustix::process::Signal;
-use stator_step_functions_expressions::jsonata::Request;
+use stator_step_functions_model::expressions::jsonata::Request;
 use std::{
     io::{self, BufReader},
     os::{
@@ -30,7 +30,7 @@ impl Stop {
         // A failed allocation aborts. The sandbox refuses to send SIGABRT, so the C library falls back to a trap.
         let is_abort = |signal| [Signal::ABORT, Signal::SEGV, Signal::TRAP].map(Signal::as_raw).contains(&signal);
         match status.signal() {
-            Some(stator_child_process::KILL_TIMER_SIGNAL) => Stop::Timeout,
+            Some(stator_environment::child_process::KILL_TIMER_SIGNAL) => Stop::Timeout,
             Some(signal) if is_abort(signal) => Stop::OutOfMemory,
             _ => Stop::Failed(format!("the JSONata process exited ({status})")),
         }
@@ -50,7 +50,7 @@ impl Process {
             let (socket, remote) = UnixStream::pair()?;
             socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
             socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
-            let mut command = stator_child_process::command(WORKER_ARGUMENT)?;
+            let mut command = stator_environment::child_process::command(WORKER_ARGUMENT)?;
             // By default mimalloc reserves 1 GiB at the start, which the limit on growth would not count.
             command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
             let child = command.stdin(OwnedFd::from(remote.try_clone()?)).stdout(OwnedFd::from(remote)).spawn()?;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use stator_step_functions_expressions::{
+use stator_step_functions_model::expressions::{
     MAX_BYTES,
     jsonata::{BINDING_BYTES_MAX, Failure},
 };

@@ -5,7 +5,7 @@ use super::{
     unavailable,
 };
 use rustix::time::{ClockId, clock_gettime};
-use stator_step_functions_expressions::jsonata::{self, InProcess, Jsonata, Request};
+use stator_step_functions_model::expressions::jsonata::{self, InProcess, Jsonata, Request};
 use std::{io, process::ExitCode, time::Duration};
 
 /// Runs the child and returns its exit code, or returns `None` if this process was not started as the child. Call it
@@ -19,10 +19,10 @@ fn serve() -> io::Result<()> {
     // On first use, the parser looks up the size of the stack and the clock looks up its entry point. Both may read
     // files, which the sandbox forbids.
     let _ = (jsonata::check("0"), cpu_time());
-    let confined = stator_child_process::confine(MEMORY_BYTES_MAX);
+    let confined = stator_environment::child_process::confine(MEMORY_BYTES_MAX);
     let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
     while let Ok(line) = protocol::read_line(&mut input, REQUEST_BYTES_MAX) {
-        stator_child_process::reset_kill_timer(CPU_TIME_MAX)?;
+        stator_environment::child_process::reset_kill_timer(CPU_TIME_MAX)?;
         let start = cpu_time();
         let request: Request = serde_json::from_slice(&line)?;
         let outcome = match &confined {
@@ -31,7 +31,7 @@ fn serve() -> io::Result<()> {
         };
         let cpu_time = cpu_time().saturating_sub(start);
         // The timer must not end the process after its reply, when the next request would be blamed.
-        stator_child_process::reset_kill_timer(CPU_TIME_MAX)?;
+        stator_environment::child_process::reset_kill_timer(CPU_TIME_MAX)?;
         protocol::write(&mut output, &Reply { outcome, cpu_time })?;
     }
     Ok(())

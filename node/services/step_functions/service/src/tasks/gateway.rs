@@ -10,12 +10,14 @@ use stator_aws::Error;
 use stator_environment::{Backoff, BoxFuture, Environment};
 use stator_gateway::{Gateway, RoleClient};
 use stator_item::Uuid;
-use stator_lambda_api::lineage::{self, TRACE_HEADER};
+use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_logs_service::Logs;
 use stator_messaging::Repeatable;
-use stator_step_functions_integrations::{Action, Caller};
-use stator_step_functions_language::{Event, Failure};
+use stator_step_functions_model::{
+    integrations::{Action, Caller},
+    language::{Event, Failure},
+};
 use std::{
     sync::{Arc, Weak},
     time::Duration,

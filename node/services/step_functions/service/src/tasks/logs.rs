@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use stator_aws::{Error, date_time};
 use stator_gateway::Call;
 use stator_logs_service::{Logs, authorization::authorize_delivery};
-use stator_step_functions_language::Event;
+use stator_step_functions_model::language::Event;
 
 /// The longest log event. Longer inputs and outputs are truncated, as at AWS.
 const LINE_BYTES_MAX: usize = 250 << 10;

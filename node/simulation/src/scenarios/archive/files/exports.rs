@@ -14,10 +14,9 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_backup_state::{
+use stator_backup_model::state::{
     BackupCatalog,
-    export::Exports,
-    export::{Export, ExportChange, ExportRequest, ExportState, ExportView, Incremental},
+    export::{Export, ExportChange, ExportRequest, ExportState, ExportView, Exports, Incremental},
 };
 use stator_catalog::{Change, Outcome};
 use stator_environment::{Bucket, ObjectError};

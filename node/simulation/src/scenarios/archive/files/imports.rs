@@ -18,14 +18,16 @@ use crate::{
     stores::StoreFault,
 };
 use serde_json::{Value as Json, json};
-use stator_backup_state::{
-    BackupCatalog,
-    import::{ImportChange, Progress},
+use stator_backup_model::{
+    import::report::gzip,
+    state::{
+        BackupCatalog,
+        import::{ImportChange, Progress},
+    },
 };
 use stator_catalog::{Change, TableStatus, loading};
-use stator_dynamodb_api::Operation as Api;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::{Bucket, ObjectError, Objects, objects::LISTED_OBJECTS_MAX};
-use stator_import::report::gzip;
 use std::time::Duration;
 use tokio::time::sleep;
 

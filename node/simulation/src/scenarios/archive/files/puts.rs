@@ -17,9 +17,9 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_assembly::AllSettings;
-use stator_dynamodb_api::Operation as Api;
+use stator_backup_model::import::report::gzip;
+use stator_dynamodb_model::api::Operation as Api;
 use stator_environment::{Bucket, ObjectError};
-use stator_import::report::gzip;
 use stator_replica::Throttling;
 use std::{
     sync::{

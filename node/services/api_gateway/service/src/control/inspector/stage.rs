@@ -2,8 +2,8 @@
 
 use super::Endpoint;
 use serde_json::{Value, json};
-use stator_api_gateway_state::{AuthorizationType, ControlError, DEFAULT, Definition, Route, StoredApi};
-use stator_lambda_state::FunctionUrl;
+use stator_api_gateway_model::state::{AuthorizationType, ControlError, DEFAULT, Definition, Route, StoredApi};
+use stator_lambda_model::state::FunctionUrl;
 
 /// The most characters of a URI or a name. Many routes can share one, which would multiply the size of the reply.
 const TEXT_CHARACTERS_MAX: usize = 512;

@@ -2,13 +2,15 @@
 //! listener had received it. The response is wrapped in JSON, so a browser never renders it or obeys its headers.
 
 use super::bad_request;
-use crate::DataPlane;
+use crate::{
+    DataPlane,
+    listener::{Body, Budget, Handler, Request},
+};
 use bytes::Bytes;
 use http::{Method, header, uri::PathAndQuery};
 use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use stator_api_gateway_listener::{Body, Budget, Handler, Request};
 use stator_aws::ErrorResponse;
 use stator_gateway::{Call, Peer};
 use std::time::Duration;

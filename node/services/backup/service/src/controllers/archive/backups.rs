@@ -3,7 +3,7 @@
 use super::{Shared, compactions::merge_for_backup};
 use crate::{ArchiveError, has_diverged, layout::measure};
 use futures::{TryStreamExt, stream};
-use stator_archive::{BackupLabel, File, Folder, Manifest};
+use stator_backup_model::archive::{BackupLabel, File, Folder, Manifest};
 use stator_catalog::{
     Catalog, JobId, Outcome, TableDescription,
     archive::{ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, is_backup_due},

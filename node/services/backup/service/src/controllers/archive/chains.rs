@@ -2,7 +2,7 @@
 
 use super::Shared;
 use crate::{ArchiveError, layout::measure, resizes::end_in_retired};
-use stator_archive::{File, Folder, Manifest, PartitionFiles};
+use stator_backup_model::archive::{File, Folder, Manifest, PartitionFiles};
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
     archive::{

@@ -7,7 +7,7 @@ use crate::{
     controllers::builds::current_catalog,
     layout::measure,
 };
-use stator_archive::{Folder, Manifest, Segment, TableSizes};
+use stator_backup_model::archive::{Folder, Manifest, Segment, TableSizes};
 use stator_catalog::{
     Catalog, JobId, Outcome,
     archive::{

@@ -15,7 +15,7 @@ use super::Shared;
 use crate::{ArchiveError, ItemReader, Loader, RestorePoint};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use stator_archive::{Folder, Row};
+use stator_backup_model::archive::{Folder, Row};
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{ArchiveChange, Chain, Restore, RestoreChange, RestoreProgress, RestoreSource},

@@ -3,7 +3,7 @@
 
 use super::Shared;
 use crate::{ArchiveError, ClockSkews, has_diverged};
-use stator_archive::Folder;
+use stator_backup_model::archive::Folder;
 use stator_catalog::{
     Catalog,
     archive::{ArchiveChange, Chain, ChainState, ClockChange, Skew},

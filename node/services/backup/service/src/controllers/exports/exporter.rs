@@ -8,11 +8,11 @@
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
 use stator_aws::arn::Owner;
-use stator_backup_state::export::{
-    DATA_FILES_MAX, DataFile, Export, ExportPosition, ExportProgress, ExportState, ExportStep,
+use stator_backup_model::{
+    export::{EncodedFile, Encoder, FileError, FileWriter, ItemChange, has_same_items, manifest, md5},
+    state::export::{DATA_FILES_MAX, DataFile, Export, ExportPosition, ExportProgress, ExportState, ExportStep},
 };
 use stator_environment::{Environment, ObjectError, Objects};
-use stator_export::{EncodedFile, Encoder, FileError, FileWriter, ItemChange, has_same_items, manifest, md5};
 use std::sync::Arc;
 
 /// A batch of items or item changes to export from one partition, in key order.

@@ -4,8 +4,10 @@ use super::{Batch, Batches, Continuation, ExportStepError};
 use crate::{Archive, ArchiveError, ChangedItemReader, ItemReader, RestorePoint};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use stator_archive::{ItemChange, Row};
-use stator_backup_state::export::{Export, ExportState};
+use stator_backup_model::{
+    archive::{ItemChange, Row},
+    state::export::{Export, ExportState},
+};
 use stator_catalog::{KeySpan, archive::ChainId};
 use stator_cluster::Node;
 use stator_item::{TableId, Token};

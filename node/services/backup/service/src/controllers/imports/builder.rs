@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_backup_state::{
+use stator_backup_model::state::{
     BackupCatalog,
     import::{ImportChange, Progress, Stage},
 };

@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
-use stator_backup_state::{
+use stator_backup_model::state::{
     BackupCatalog,
     import::{Failure, Import, ImportChange, InputCompression, Progress, Stage},
 };

@@ -9,11 +9,17 @@ use super::{
 };
 use bytes::Bytes;
 use futures::future::try_join_all;
-use stator_backup_state::{
-    BackupCatalog,
+use stator_backup_model::{
     import::{
-        Failure, Progress, Stage, Step, Usage,
-        bulk::{BulkOperation, Encryption},
+        FileReadError,
+        report::{self, Location, OUTPUT_KINDS, OutputKeys},
+    },
+    state::{
+        BackupCatalog,
+        import::{
+            Failure, Progress, Stage, Step, Usage,
+            bulk::{BulkOperation, Encryption},
+        },
     },
 };
 use stator_catalog::{JobId, TableDescription};
@@ -22,12 +28,8 @@ use stator_commands::{
     Command, Refusal, Reply,
     items::{Put, WriteReply},
 };
-use stator_dynamodb_api::capacity::{ConsumedCapacity, Units};
+use stator_dynamodb_model::api::capacity::{ConsumedCapacity, Units};
 use stator_environment::Bucket;
-use stator_import::{
-    FileReadError,
-    report::{self, Location, OUTPUT_KINDS, OutputKeys},
-};
 use stator_item::Key;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -10,14 +10,14 @@ use super::{
 };
 use futures::future::join;
 use stator_aws::ErrorResponse;
-use stator_backup_state::import::{
-    Failure, InputCompression, InputFormat, Listing, Progress, ReadObject, Source, Step,
+use stator_backup_model::{
+    import::{Compression, CsvOptions, FileReadError, Format, ReadStep, Reader, manifest::Manifest},
+    state::import::{Failure, InputCompression, InputFormat, Listing, Progress, ReadObject, Source, Step},
 };
 use stator_catalog::TableDescription;
 use stator_commands::items::Put;
-use stator_dynamodb_api::{ApiError, operation::put_of_record};
+use stator_dynamodb_model::api::{ApiError, operation::put_of_record};
 use stator_environment::{Bucket, Object, Objects};
-use stator_import::{Compression, CsvOptions, FileReadError, Format, ReadStep, Reader, manifest::Manifest};
 use stator_mutants::{Mutant, is};
 use std::{future, sync::Arc};
 use xxhash_rust::xxh3::Xxh3;

@@ -5,7 +5,7 @@ use crate::{
     ArchiveError,
     controllers::builds::{current_catalog, has_lost_build},
 };
-use stator_backup_state::{
+use stator_backup_model::state::{
     BackupCatalog,
     import::{Failure, ImportChange, Step},
 };

@@ -2,9 +2,11 @@
 //! this, and imports a partial copy of an export as if it were complete.
 
 use super::worker::{StopReason, Worker};
-use stator_backup_state::import::Failure;
+use stator_backup_model::{
+    import::manifest::{METADATA_BYTES_MAX, METADATA_FILES, Manifest, ManifestError},
+    state::import::Failure,
+};
 use stator_environment::{Object, ObjectError, Objects};
-use stator_import::manifest::{METADATA_BYTES_MAX, METADATA_FILES, Manifest, ManifestError};
 use std::collections::BTreeMap;
 
 /// The `FailureCode` for incomplete or corrupt input. AWS's bulk puts use the same code for a corrupt gzip file.

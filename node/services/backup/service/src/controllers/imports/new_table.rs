@@ -9,13 +9,15 @@ use super::{
     worker::{Kind, StopReason, Worker, failure_of},
 };
 use crate::Loader;
-use stator_backup_api::imports::{LOG_GROUP, import_arn};
-use stator_backup_state::{
-    BackupCatalog,
-    import::{Failure, Import, Progress, Stage, Step},
+use stator_backup_model::{
+    api::imports::{LOG_GROUP, import_arn},
+    import::report::Location,
+    state::{
+        BackupCatalog,
+        import::{Failure, Import, Progress, Stage, Step},
+    },
 };
 use stator_catalog::{Catalog, JobId, TableStatus, loading};
-use stator_import::report::Location;
 use std::{sync::Arc, time::Duration};
 
 /// Maximum number of errors logged per import. Further errors are only counted.

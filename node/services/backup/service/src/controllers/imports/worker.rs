@@ -4,7 +4,7 @@
 use super::Shared;
 use crate::ArchiveError;
 use stator_aws::arn::Owner;
-use stator_backup_state::{
+use stator_backup_model::state::{
     BackupCatalog,
     import::{Failure, ImportChange, Job, Stage, Step, bulk::BulkChange},
 };

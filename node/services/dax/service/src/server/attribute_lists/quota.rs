@@ -3,14 +3,13 @@
 //! A client defines a list without naming a table, so no table policy can deny it, and lists never expire. These quotas
 //! prevent one access key from filling the disks or using up the lists available to other clients.
 
-use super::ListLimits;
-use super::to_api_error;
+use super::{ListLimits, to_api_error};
 use stator_cluster::{Consistency, Deadline, PartitionClient};
 use stator_commands::{
     Refusal,
     items::{UpdateItem, WriteOptions},
 };
-use stator_dynamodb_api::ApiError;
+use stator_dynamodb_model::api::ApiError;
 use stator_dynamodb_service::handler::counts_of;
 use stator_expression::{Comparator, Condition, Operand, Path, Test, Update};
 use stator_item::{Key, KeyPart, TableId, Value};

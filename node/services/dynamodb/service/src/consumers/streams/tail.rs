@@ -17,7 +17,7 @@ use stator_commands::{
     Refusal,
     streams::{DescribeShards, StreamRecord},
 };
-use stator_dynamodb_api::operation::streams::{StreamPosition, shard_partition};
+use stator_dynamodb_model::api::operation::streams::{StreamPosition, shard_partition};
 use stator_environment::{Environment, Register};
 use stator_item::{KeyPosition, PartitionId, TableId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

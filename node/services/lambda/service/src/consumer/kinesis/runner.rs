@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use stator_catalog::{Catalog, MappingId};
 use stator_cluster::Node;
 use stator_jobs::{Consumer, change_catalog};
-use stator_kinesis_state::Stream;
-use stator_lambda_api::FunctionReference;
-use stator_lambda_state::{
-    FunctionId, KinesisMapping, KinesisMappingChange, LambdaCatalog, MappingSettings, ProcessingResult,
+use stator_kinesis_model::state::Stream;
+use stator_lambda_model::{
+    api::FunctionReference,
+    state::{FunctionId, KinesisMapping, KinesisMappingChange, LambdaCatalog, MappingSettings, ProcessingResult},
+    trigger::{Filter, kinesis::Source},
 };
 use stator_replica::Replica;
-use stator_trigger::{Filter, kinesis::Source};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 

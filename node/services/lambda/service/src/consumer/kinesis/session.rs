@@ -14,12 +14,12 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use stator_changelog::SequenceNumber;
 use stator_commands::triggers::TriggerPosition;
 use stator_environment::{Backoff, BoxFuture};
-use stator_kinesis_shards::{LogRange, ShardError, ShardPage, StoredRecord};
-use stator_kinesis_state::{Shard, Stream};
+use stator_kinesis_model::state::{Shard, Stream};
+use stator_kinesis_service::shards::{LogRange, ShardError, ShardPage, StoredRecord};
+use stator_lambda_model::trigger::{Batches, BufferedRecord, Now};
 use stator_messages::{EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError, retry_delay};
 use stator_replica::{Backlog, LeadershipTransferGuard};
-use stator_trigger::{Batches, BufferedRecord, Now};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SemaphorePermit;
 
@@ -120,7 +120,7 @@ pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Res
     }
     let (from, from_ms) = (progress.done.0.saturating_add(1), mapping.start.timestamp_ms().unwrap_or(0));
     let (source_arn, retention_ms) = (mapping.source_arn.as_str().into(), config.retention_ms);
-    let shard = stator_trigger::Shard::Kinesis { index, source_arn, retention_ms };
+    let shard = stator_lambda_model::trigger::Shard::Kinesis { index, source_arn, retention_ms };
     // A session can run for months, and must not keep an old copy of the stream's shards.
     drop((mapping, stream));
     let mut session = Session {
@@ -398,7 +398,8 @@ fn find_shard(runner: &Runner, index: u32) -> Result<(Arc<Stream>, Option<Shard>
 
 async fn poll<'r>(runner: &Runner, index: u32, from: u64) -> Event<'r> {
     let Ok((stream, Some(shard))) = find_shard(runner, index) else { return Event::Polled(true) };
-    let outcome = stator_kinesis_shards::wait(&runner.shared.triggers.messages, &stream, &shard, from, LONG_POLL).await;
+    let outcome =
+        stator_kinesis_service::shards::wait(&runner.shared.triggers.messages, &stream, &shard, from, LONG_POLL).await;
     if outcome.is_err() {
         runner.node().environment().sleep(RETRY_DELAY).await;
     }
@@ -416,7 +417,7 @@ async fn read(runner: &Runner, config: Arc<Config>, index: u32, range: LogRange)
         return Ok(Page { records: Vec::new(), next: range.from, is_caught_up: true, has_ended: true });
     };
     let ShardPage { records, next, behind_ms, children } =
-        stator_kinesis_shards::read(messages, &stream, &shard, range, by).await?;
+        stator_kinesis_service::shards::read(messages, &stream, &shard, range, by).await?;
     if !records.is_empty() {
         runner.shared.lease.catalog(by).await.map_err(|_| unavailable("the catalog did not answer in time"))?;
     }

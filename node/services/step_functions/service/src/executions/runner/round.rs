@@ -19,7 +19,7 @@ use stator_cluster::Deadline;
 use stator_messages::{Commit, DueTime, Header, Refusal};
 use stator_messaging::MessagesError;
 use stator_mutants::Mutant;
-use stator_step_functions_language::{Disposition, Failure, Input, Json, State, Task};
+use stator_step_functions_model::language::{Disposition, Failure, Input, Json, State, Task};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 /// The most requests in one round.

@@ -2,7 +2,7 @@
 
 use super::*;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use stator_step_functions_state::Activity;
+use stator_step_functions_model::state::Activity;
 use tokio::time::Instant;
 
 pub(super) fn task() -> Value {

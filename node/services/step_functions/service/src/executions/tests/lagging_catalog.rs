@@ -4,7 +4,7 @@ use super::*;
 use stator_catalog::{Catalog, Outcome};
 use stator_cluster::{CatalogPredicate, ChangeError, Tables};
 use stator_item::{TableId, Token};
-use stator_step_functions_state::ResourceName;
+use stator_step_functions_model::state::ResourceName;
 
 /// A node's catalog, except that it is [`World::stale_catalog`] until the next request to the leader.
 pub(super) struct LaggingTables(pub Arc<dyn Tables>, pub Arc<World>);

@@ -1,7 +1,7 @@
 //! Tests of retention, and of updates and deletions of state machines.
 
 use super::*;
-use stator_step_functions_state::{ConfigurationUpdate, ResourceName};
+use stator_step_functions_model::state::{ConfigurationUpdate, ResourceName};
 
 fn with_retention(seconds: u32) -> Options {
     Options { settings: Settings { retention: seconds * SECOND, ..Settings::default() }, ..options(1) }

@@ -1,9 +1,11 @@
 //! Tests of the operations on executions, without faults.
 
 use super::*;
-use stator_eventbridge_state::{BusChange, DEFAULT_BUS, RuleChange, RuleSettings};
-use stator_step_functions_language::{StateTest, TestStatus};
-use stator_step_functions_state::LogLevel;
+use stator_eventbridge_model::state::{BusChange, DEFAULT_BUS, RuleChange, RuleSettings};
+use stator_step_functions_model::{
+    language::{StateTest, TestStatus},
+    state::LogLevel,
+};
 
 #[test]
 fn transition_between_tasks_is_one_log_entry_and_an_execution_needs_four_more() {

@@ -12,7 +12,7 @@ use crate::{
 use bytes::Bytes;
 use futures::future::join;
 use parking_lot::Mutex;
-use stator_archive::Row;
+use stator_backup_model::archive::Row;
 use stator_catalog::{
     Catalog, PartitionDescription, TableDescription,
     archive::Restore,

@@ -1,7 +1,6 @@
 use super::*;
-use stator_backup_state::export::ExportRequest;
+use stator_backup_model::{export::LinesEncoder, state::export::ExportRequest};
 use stator_catalog::{JobId, KeyAttribute, KeySchema};
-use stator_export::LinesEncoder;
 use stator_item::{Item, KeyType, TableId, Value, row::item_encoding};
 use stator_objects::MemoryObjects;
 

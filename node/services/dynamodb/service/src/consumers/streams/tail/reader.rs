@@ -8,7 +8,7 @@ use stator_commands::{
     Ask, Refusal,
     streams::{DescribeShards, FindRecord, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords},
 };
-use stator_dynamodb_api::operation::streams::NextRead;
+use stator_dynamodb_model::api::operation::streams::NextRead;
 use stator_item::{PartitionId, TableId};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;

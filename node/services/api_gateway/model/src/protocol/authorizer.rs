@@ -1,0 +1,66 @@
+//! Lambda and JWT authorizers. The caller invokes functions, verifies signatures and caches the results.
+//!
+//! Source: API Gateway Developer Guide, "Use API Gateway Lambda authorizers" and "Control access to HTTP APIs".
+
+mod jwt;
+mod lambda;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use jwt::bearer_challenge;
+pub use jwt::{JwtAuthorizer, JwtClaims};
+pub use lambda::{AuthorizerResponse, LambdaAuthorizer};
+
+use crate::{
+    protocol::{Context, GatewayError, request::are_header_aliases},
+    state::ControlError,
+};
+use http::HeaderName;
+use std::borrow::Cow;
+
+/// A part of a request that identifies the client.
+#[derive(Debug)]
+enum IdentitySource {
+    Header(HeaderName),
+    Query(String),
+    Path(String),
+    Context(String),
+    StageVariable(String),
+}
+
+impl IdentitySource {
+    /// Parses an expression in the syntax of either REST APIs or HTTP APIs.
+    fn parse(expression: &str) -> Result<IdentitySource, ControlError> {
+        let text = expression.trim();
+        let text = text.strip_prefix('$').or(text.strip_prefix("method.")).unwrap_or(text);
+        let name = |prefix: &str| text.strip_prefix(prefix).filter(|name| !name.is_empty()).map(str::to_owned);
+        name("request.header.")
+            .and_then(|name| name.parse().ok().map(IdentitySource::Header))
+            .or_else(|| name("request.querystring.").map(IdentitySource::Query))
+            .or_else(|| name("request.path.").map(IdentitySource::Path))
+            .or_else(|| name("context.").map(IdentitySource::Context))
+            .or_else(|| name("stageVariables.").map(IdentitySource::StageVariable))
+            .ok_or_else(|| ControlError::BadRequest(format!("Invalid identity source expression: {expression}")))
+    }
+
+    /// Fails if the value is missing or empty. Also fails if it is not UTF-8, or is repeated, even with `_` for `-` in
+    /// a header's name, because the backend might then read another value than the one that was authorized.
+    fn read<'c>(&self, context: &'c Context<'_>) -> Result<Cow<'c, str>, GatewayError> {
+        let has_alias = |name| context.request.headers.keys().any(|other| are_header_aliases(other, name));
+        let value = match self {
+            IdentitySource::Header(name) if has_alias(name) => None,
+            IdentitySource::Header(name) => exactly_one(context.request.header_values(name)),
+            IdentitySource::Query(name) => exactly_one(context.request.query_values(name)).map(Cow::from),
+            IdentitySource::Path(name) => context.path_parameter(name).map(Cow::from),
+            IdentitySource::Context(name) => context.variable(name),
+            IdentitySource::StageVariable(name) => context.stage.variables.get(name).map(Cow::from),
+        };
+        value
+            .filter(|value| !value.is_empty() && !value.contains(char::REPLACEMENT_CHARACTER))
+            .ok_or(GatewayError::Unauthorized)
+    }
+}
+
+fn exactly_one<T>(mut values: impl Iterator<Item = T>) -> Option<T> {
+    values.next().filter(|_| values.next().is_none())
+}

@@ -1,0 +1,280 @@
+//! Direct integrations with DynamoDB, Kinesis, SQS and Step Functions.
+//!
+//! Source: API Gateway API Reference, "Integration", and Developer Guide, "Integration subtype reference".
+
+use super::{BackendRequest, MappingState, sqs, uri};
+use crate::{
+    protocol::{
+        Context, GatewayError,
+        mapping::{Direction, Expression, Message, Parameters, invalid, misconfigured},
+        media,
+    },
+    state::{ApiKind, ControlError, StringMap},
+};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use serde_json::{Map, Value};
+use stator_aws::arn::Arn;
+
+/// The maximum size of JSON that is parsed into a tree for an SQS request. It is above SQS's own limit.
+const JSON_BYTES_MAX: usize = 2 << 20;
+
+/// A service that an integration can call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AwsService {
+    DynamoDb,
+    Kinesis,
+    Sqs,
+    StepFunctions,
+}
+
+/// A request in a service's JSON protocol.
+#[derive(Debug)]
+pub struct ActionRequest {
+    pub service: AwsService,
+    /// The region that the integration names, or else the API's.
+    pub region: String,
+    /// The operation's name, which has only letters and digits.
+    pub action: String,
+    pub body: Bytes,
+}
+
+impl AwsService {
+    /// Returns the `Content-Type` of the service's requests.
+    pub fn content_type(self) -> &'static str {
+        if self == AwsService::Kinesis { "application/x-amz-json-1.1" } else { "application/x-amz-json-1.0" }
+    }
+
+    fn target_prefix(self) -> &'static str {
+        match self {
+            AwsService::DynamoDb => "DynamoDB_20120810.",
+            AwsService::Kinesis => "Kinesis_20131202.",
+            AwsService::Sqs => "AmazonSQS.",
+            AwsService::StepFunctions => "AWSStepFunctions.",
+        }
+    }
+}
+
+impl ActionRequest {
+    /// Returns the value of the `X-Amz-Target` header.
+    pub fn target(&self) -> String {
+        [self.service.target_prefix(), &self.action].concat()
+    }
+}
+
+/// `arn:aws:apigateway:REGION:SERVICE:action/NAME[&QUERY]` or `...:path/PATH[?QUERY]`.
+#[derive(Debug)]
+pub struct ActionUri {
+    service: AwsService,
+    region: String,
+    /// Empty in a `path/` URI, whose action comes from a mapped `X-Amz-Target` or from SQS's form.
+    action: String,
+    path: String,
+    query: String,
+}
+
+fn is_action_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+impl ActionUri {
+    pub fn parse(uri: &str) -> Result<ActionUri, ControlError> {
+        let malformed =
+            || invalid(format!("The URI {uri} must be arn:aws:apigateway:REGION:SERVICE:action/NAME or :path/PATH."));
+        let arn = Arn::parse(uri).filter(|arn| arn.service == "apigateway").ok_or_else(malformed)?;
+        let service = match arn.account_id {
+            "dynamodb" => AwsService::DynamoDb,
+            "kinesis" => AwsService::Kinesis,
+            "sqs" => AwsService::Sqs,
+            "states" => AwsService::StepFunctions,
+            "lambda" => {
+                return Err(ControlError::unsupported("Lambda integrations that do not invoke a function by ARN"));
+            }
+            other => return Err(ControlError::unsupported(format!("integrations with the AWS service {other}"))),
+        };
+        let (resource, query) = arn.resource.split_once(['?', '&']).unwrap_or((arn.resource, ""));
+        let (action, path) = match resource.split_once('/') {
+            Some(("action", action)) if is_action_name(&uri::with_example_variables(action)?) => (action, ""),
+            Some(("path", path)) => ("", path.trim_matches('/')),
+            _ => return Err(malformed()),
+        };
+        if service != AwsService::Sqs && !(path.is_empty() && query.is_empty()) {
+            return Err(ControlError::unsupported(format!(
+                "a path or a query in an integration with {}",
+                arn.account_id
+            )));
+        }
+        if service == AwsService::Sqs && is_action_name(action) && !sqs::is_supported(action) {
+            return Err(ControlError::unsupported(format!("integrations with the SQS action {action}")));
+        }
+        Ok(ActionUri {
+            service,
+            region: arn.region.into(),
+            action: action.into(),
+            path: path.into(),
+            query: query.into(),
+        })
+    }
+
+    /// Builds the request. The URI's action and queue take precedence over those in a header or the body.
+    pub fn request(
+        &self,
+        context: &Context<'_>,
+        parameters: &Parameters,
+        mut body: Bytes,
+        state: &mut MappingState,
+    ) -> Result<BackendRequest<'static>, GatewayError> {
+        let mut action = uri::resolve(&self.action, context)?.into_owned();
+        let target = parameters.header("x-amz-target").strip_prefix(self.service.target_prefix());
+        if action.is_empty() {
+            action = target.unwrap_or_default().to_owned();
+        }
+        if body.trim_ascii().is_empty() && (self.service != AwsService::Sqs || target.is_some()) {
+            body = Bytes::from_static(b"{}");
+        }
+        let region = uri::resolve(&self.region, context)?.into_owned();
+        if self.service == AwsService::Sqs {
+            let mut input = if target.is_some() {
+                parse_json(&body)?
+            } else {
+                let query = uri::build_query(&uri::resolve(&self.query, context)?, context, parameters)?;
+                let is_form =
+                    media::matches(&["application/x-www-form-urlencoded"], Some(parameters.header("content-type")));
+                let is_json = parameters.header("accept").contains("json");
+                match sqs::translate_form(&action, &query, if is_form { &body } else { &[] }) {
+                    Ok((name, input)) => {
+                        state.sqs_reply = Some(sqs::ReplyFormat { action: name.clone(), is_json });
+                        action = name;
+                        input
+                    }
+                    Err(error) => {
+                        return Ok(BackendRequest::Immediate(sqs::reject(&error, is_json, &context.request.id)));
+                    }
+                }
+            };
+            if !self.path.is_empty() {
+                let template = uri::resolve(&self.path, context)?;
+                let path = uri::fill_path(&template, context, parameters)?;
+                // SQS reads the last segment, so a greedy variable could otherwise drop a prefix of the queue's name.
+                if path.matches('/').count() != template.matches('/').count() {
+                    return Err(GatewayError::BadRequest("A queue's name must not have a slash"));
+                }
+                input.insert("QueueUrl".into(), format!("https://sqs.{region}.amazonaws.com/{path}").into());
+            }
+            body = Value::Object(input).to_string().into();
+        }
+        if !is_action_name(&action) {
+            return Err(misconfigured("The integration needs an action in its URI or in the header X-Amz-Target"));
+        }
+        Ok(BackendRequest::Action(ActionRequest { service: self.service, region, action, body }))
+    }
+}
+
+fn parse_json<T: serde::de::DeserializeOwned>(text: &[u8]) -> Result<T, GatewayError> {
+    if text.len() > JSON_BYTES_MAX || !crate::protocol::validation::fits_in_memory(text) {
+        return Err(GatewayError::RequestTooLarge);
+    }
+    serde_json::from_slice(text).map_err(|_| GatewayError::BadRequest("A parameter of the action is not valid JSON"))
+}
+
+/// The action of an HTTP API, whose request parameters are the members of its input.
+#[derive(Debug)]
+pub struct Subtype {
+    service: AwsService,
+    action: String,
+    required: &'static [&'static str],
+    parameters: Vec<(String, Expression)>,
+}
+
+impl Subtype {
+    pub fn parse(subtype: &str, parameters: &StringMap) -> Result<Subtype, ControlError> {
+        let (required, optional): (&[&str], &[&str]) = match subtype {
+            "SQS-SendMessage" => (
+                &["QueueUrl", "MessageBody"],
+                &[
+                    "DelaySeconds",
+                    "MessageAttributes",
+                    "MessageDeduplicationId",
+                    "MessageGroupId",
+                    "MessageSystemAttributes",
+                ],
+            ),
+            "SQS-ReceiveMessage" => (
+                &["QueueUrl"],
+                &[
+                    "AttributeNames",
+                    "MaxNumberOfMessages",
+                    "MessageAttributeNames",
+                    "ReceiveRequestAttemptId",
+                    "VisibilityTimeout",
+                    "WaitTimeSeconds",
+                ],
+            ),
+            "SQS-DeleteMessage" => (&["QueueUrl", "ReceiptHandle"], &[]),
+            "SQS-PurgeQueue" => (&["QueueUrl"], &[]),
+            "Kinesis-PutRecord" => {
+                (&["StreamName", "Data", "PartitionKey"], &["SequenceNumberForOrdering", "ExplicitHashKey"])
+            }
+            "StepFunctions-StartExecution" => (&["StateMachineArn"], &["Name", "Input"]),
+            "StepFunctions-StartSyncExecution" => (&["StateMachineArn"], &["Name", "Input", "TraceHeader"]),
+            "StepFunctions-StopExecution" => (&["ExecutionArn"], &["Cause", "Error"]),
+            _ => return Err(ControlError::unsupported(format!("the integration subtype {subtype}"))),
+        };
+        if let Some(name) = required.iter().find(|name| !parameters.contains_key(**name)) {
+            return Err(invalid(format!("The subtype {subtype} needs the request parameter {name}.")));
+        }
+        let parameters = parameters.iter().map(|(name, value)| {
+            if name != "Region" && !required.iter().chain(optional).any(|known| known == name) {
+                return Err(invalid(format!("The subtype {subtype} has no request parameter {name}.")));
+            }
+            Ok((name.clone(), Expression::parse(value, ApiKind::Http, Direction::Request)?))
+        });
+        let (service, action) = subtype.split_once('-').unwrap_or_default();
+        let service = match service {
+            "SQS" => AwsService::Sqs,
+            "StepFunctions" => AwsService::StepFunctions,
+            _ => AwsService::Kinesis,
+        };
+        Ok(Subtype { service, action: action.into(), required, parameters: parameters.collect::<Result<_, _>>()? })
+    }
+
+    pub fn request(&self, context: &Context<'_>, state: &mut MappingState) -> Result<ActionRequest, GatewayError> {
+        let (mut input, mut region) = (Map::new(), context.stage.region.clone());
+        let message = Message::request(context);
+        for (name, expression) in &self.parameters {
+            // These members are numbers, lists and maps. The others are strings.
+            let is_json =
+                ["Seconds", "Timeout", "Messages", "Names", "Attributes"].iter().any(|end| name.ends_with(end));
+            let text = match name.as_str() {
+                "QueueUrl" => expression.queue_url(message)?,
+                _ if is_json => expression.json(message)?,
+                "Input" => expression.json(message)?.filter(|text| !text.is_empty()),
+                _ => expression.values(message)?.pop(),
+            };
+            let Some(text) = text else { continue };
+            let value = match name.as_str() {
+                "Region" => {
+                    region = text;
+                    continue;
+                }
+                "Data" if expression.is_whole_body() => BASE64_STANDARD.encode(message.body).into(),
+                "Data" => BASE64_STANDARD.encode(text).into(),
+                _ if is_json => parse_json(text.as_bytes())?,
+                _ => text.into(),
+            };
+            input.insert(name.clone(), value);
+        }
+        if self.required.iter().any(|name| !input.contains_key(*name)) {
+            return Err(GatewayError::BadRequest("The request lacks a required parameter of the action"));
+        }
+        let (service, action) = (self.service, self.action.clone());
+        if service == AwsService::StepFunctions {
+            // The members of this API start in lower case.
+            let lower = |name: &str| name.split_at_checked(1).map(|(first, rest)| first.to_lowercase() + rest);
+            input = input.into_iter().filter_map(|(name, value)| Some((lower(&name)?, value))).collect();
+        }
+        state.sqs_reply =
+            (service == AwsService::Sqs).then(|| sqs::ReplyFormat { action: action.clone(), is_json: false });
+        Ok(ActionRequest { service, region, action, body: Value::Object(input).to_string().into() })
+    }
+}

@@ -1,0 +1,91 @@
+//! The tags of distributions and functions.
+
+use crate::api::{
+    Answer, Completion, Context, Operation, error,
+    generated::{self as wire, errors},
+    require,
+};
+use stator_aws::{
+    rest::Response,
+    tags::{self, TagChange, Tags},
+};
+use stator_cloudfront_model::state::{Distribution, Function, Write, distribution_arn, function_arn};
+use std::sync::Arc;
+
+const TAGS_MAX: usize = 50;
+
+enum Resource<'a> {
+    Function(&'a Function),
+    Distribution(&'a Distribution),
+}
+
+fn check_count(count: usize) -> Answer<()> {
+    require(count <= TAGS_MAX, errors::INVALID_TAGGING, "A resource or a request can have at most 50 tags.")
+}
+
+fn parse(given: wire::Tags) -> Answer<TagChange> {
+    let mut all = Tags::new();
+    for wire::Tag { key, value } in given.items.unwrap_or_default() {
+        let invalid = |_| error(errors::INVALID_TAGGING, format!("The tag key {key} is repeated or starts with aws:."));
+        tags::insert(&mut all, &key, &value.unwrap_or_default()).map_err(invalid)?;
+    }
+    check_count(all.len())?;
+    Ok(TagChange::tag(all))
+}
+
+/// Authorizes `action`, and TagResource if the new resource has tags. Returns the tags.
+pub(crate) fn authorize_creation(
+    context: &Context<'_>,
+    action: Operation,
+    arn: &str,
+    given: Option<wire::Tags>,
+) -> Answer<Tags> {
+    let change = parse(given.unwrap_or_default())?;
+    context.authorizer.authorize(action, arn, &Tags::new(), &change)?;
+    if !change.set.is_empty() {
+        context.authorizer.authorize(Operation::TagResource, arn, &Tags::new(), &change)?;
+    }
+    Ok(change.set)
+}
+
+/// Authorizes the operation on a resource, and returns the resource and its tags.
+fn existing<'a>(context: &'a Context<'_>, arn: &str, change: &TagChange) -> Answer<(Resource<'a>, Tags)> {
+    let (name, account) = (arn.rsplit('/').next().unwrap_or_default(), &context.owner.account_id);
+    let (found, tags) = match (context.section().function(name), context.section().get(name)) {
+        (Some(one), _) if arn == function_arn(account, name) => (Some(Resource::Function(one)), one.tags.clone()),
+        (_, Some(one)) if arn == distribution_arn(account, name) => {
+            (Some(Resource::Distribution(one)), one.tags.clone())
+        }
+        _ => (None, Tags::new()),
+    };
+    context.authorizer.authorize(context.operation, arn, &tags, change)?;
+    Ok((found.ok_or_else(|| error(errors::NO_SUCH_RESOURCE, "No distribution or function has this ARN."))?, tags))
+}
+
+fn apply(context: &Context<'_>, arn: &str, change: TagChange) -> Answer<Completion> {
+    let (resource, mut tags) = existing(context, arn, &change)?;
+    tags.retain(|key, _| !change.remove.contains(key));
+    tags.extend(change.set);
+    check_count(tags.len())?;
+    let write = match resource {
+        Resource::Function(old) => Write::PutFunction(Arc::new(Function { tags, ..old.clone() })),
+        Resource::Distribution(old) => Write::PutDistribution(Arc::new(Distribution { tags, ..old.clone() })),
+    };
+    Ok(context.commit(write, Response::empty(204)))
+}
+
+pub(crate) fn tag(context: &Context<'_>, input: wire::TagResourceRequest) -> Answer<Completion> {
+    apply(context, &input.resource, parse(input.tags)?)
+}
+
+pub(crate) fn untag(context: &Context<'_>, input: wire::UntagResourceRequest) -> Answer<Completion> {
+    let keys = input.tag_keys.items.unwrap_or_default();
+    check_count(keys.len())?;
+    apply(context, &input.resource, TagChange::untag(keys))
+}
+
+pub(crate) fn list(context: &Context<'_>, input: wire::ListTagsForResourceRequest) -> Answer<Completion> {
+    let (_, tags) = existing(context, &input.resource, &TagChange::default())?;
+    let items = tags.into_iter().map(|(key, value)| wire::Tag { key, value: Some(value) }).collect();
+    context.response(&wire::Tags { items: Some(items) }, None).map(Completion::Respond)
+}

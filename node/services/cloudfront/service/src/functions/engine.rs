@@ -1,0 +1,159 @@
+//! The server's side: queues events and supervises the child process.
+
+use crate::functions::{
+    Output, RunError,
+    protocol::{self, PAYLOAD_BYTES_MAX, Reply, Request, WORKER_ARGUMENT},
+};
+use bytes::Bytes;
+use prometheus_client::{
+    metrics::{
+        counter::Counter,
+        histogram::{Histogram, exponential_buckets},
+    },
+    registry::Registry,
+};
+use stator_environment::Environment;
+use std::{io, process::Stdio, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    process::{Child, Command},
+    sync::{Mutex, Semaphore, oneshot},
+};
+
+const QUEUE_BYTES_MAX: usize = 16 << 20;
+/// Added to the size of each queued event, so that the number of small events is bounded too.
+const QUEUE_ENTRY_BYTES: usize = 4 << 10;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The child limits its own processor time. This deadline only detects a stuck child, so it allows for a busy machine.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits the rate of process starts and warnings while every run fails.
+const RESTART_DELAY: Duration = Duration::from_millis(100);
+
+stator_environment::metrics! {
+    #[derive(Clone)]
+    struct Metrics in "stator_javascript" {
+        cpu_seconds: Histogram = Histogram::new(exponential_buckets(0.000_1, 2.0, 10))
+            => "Processor time of runs of CloudFront Functions",
+        errors: Counter => "Runs in which the code was invalid, threw an exception or exceeded a limit",
+        throttles: Counter => "Events refused because the queue was full or too slow",
+        process_starts: Counter => "Starts of the child process",
+        process_failures: Counter => "Runs in which the child process did not start, exited or missed its deadline",
+    }
+}
+
+/// A node's JavaScript runtime. Dropping it kills the child process.
+pub struct Engine {
+    environment: Environment,
+    metrics: Metrics,
+    queue_bytes: Semaphore,
+    /// The lock is fair, so its waiters form the queue.
+    supervisor: Arc<Mutex<Supervisor>>,
+}
+
+impl Engine {
+    /// Registers the metrics. The child process starts with the first run.
+    pub fn new(environment: Environment, registry: &mut Registry) -> Arc<Engine> {
+        let metrics = Metrics::new(registry);
+        let supervisor = Supervisor { environment: environment.clone(), metrics: metrics.clone(), child: None };
+        let supervisor = Arc::new(Mutex::new(supervisor));
+        Arc::new(Engine { environment, metrics, queue_bytes: Semaphore::new(QUEUE_BYTES_MAX), supervisor })
+    }
+
+    /// Calls the function `handler` of `code` with an event. Returns within ten seconds, and is safe to cancel.
+    pub async fn run(&self, code: &Bytes, event_json: Bytes) -> Result<Output, RunError> {
+        let reply = self.enqueue(code.clone(), event_json).await;
+        if let Ok(Output { duration, .. }) | Err(RunError::Function { duration, .. }) = &reply {
+            self.metrics.cpu_seconds.observe(duration.as_secs_f64());
+        }
+        match &reply {
+            Err(RunError::Function { .. }) => _ = self.metrics.errors.inc(),
+            Err(RunError::Throttled) => _ = self.metrics.throttles.inc(),
+            _ => {}
+        }
+        reply
+    }
+
+    async fn enqueue(&self, code: Bytes, event_json: Bytes) -> Reply {
+        let bytes = code.len() + event_json.len();
+        if bytes > PAYLOAD_BYTES_MAX {
+            let message = format!("the code and the event exceed the limit of {PAYLOAD_BYTES_MAX} bytes");
+            return Err(RunError::Function { message, logs: Vec::new(), duration: Duration::ZERO });
+        }
+        let _permit =
+            self.queue_bytes.try_acquire_many((bytes + QUEUE_ENTRY_BYTES) as u32).map_err(|_| RunError::Throttled)?;
+        let lock = self.supervisor.clone().lock_owned();
+        let mut supervisor = self.environment.timeout(QUEUE_TIMEOUT, lock).await.ok_or(RunError::Throttled)?;
+        let (sender, receiver) = oneshot::channel();
+        // A separate task completes the exchange, so that a cancelled caller leaves no partial frame in the pipes.
+        let exchange = async move {
+            let _ = sender.send(supervisor.run(&code, &event_json).await);
+            if supervisor.child.is_none() {
+                supervisor.environment.sleep(RESTART_DELAY).await;
+            }
+        };
+        self.environment.tasks.spawn("javascript", Box::pin(exchange));
+        receiver.await.map_err(|_| RunError::Unavailable("the node is stopping".to_owned()))?
+    }
+}
+
+struct Supervisor {
+    environment: Environment,
+    metrics: Metrics,
+    child: Option<Child>,
+}
+
+impl Supervisor {
+    async fn run(&mut self, code: &[u8], event_json: &[u8]) -> Reply {
+        let environment = self.environment.clone();
+        let request = Request { code, event_json, now_ms: environment.clock.wall_ms() };
+        let reason = match environment.timeout(REPLY_TIMEOUT, self.exchange(&request)).await {
+            Some(Ok(Err(RunError::Unavailable(reason)))) => reason,
+            Some(Ok(reply)) => return reply,
+            Some(Err(error)) => error.to_string(),
+            None => "the child process did not reply in time".to_owned(),
+        };
+        self.child = None;
+        self.metrics.process_failures.inc();
+        tracing::warn!(?reason, "the JavaScript runtime failed; the next event restarts it");
+        Err(RunError::Unavailable(reason))
+    }
+
+    async fn exchange(&mut self, request: &Request<'_>) -> io::Result<Reply> {
+        let child = self.running_child()?;
+        let (input, output) = child.stdin.as_mut().zip(child.stdout.as_mut()).ok_or(io::ErrorKind::BrokenPipe)?;
+        let frame = protocol::encode(request)?;
+        input.write_all(&frame).await?;
+        let Ok(length) = output.read_u32().await else {
+            let status = child.wait().await?;
+            return Err(io::Error::other(format!("the child process exited ({status})")));
+        };
+        let mut body = protocol::body_buffer(length)?;
+        output.read_exact(&mut body).await?;
+        protocol::decode_reply(&body)
+    }
+
+    fn running_child(&mut self) -> io::Result<&mut Child> {
+        if let Some(mut child) = self.child.take()
+            && child.try_wait()?.is_none()
+        {
+            return Ok(self.child.insert(child));
+        }
+        let mut command = Command::from(stator_environment::child_process::command(WORKER_ARGUMENT)?);
+        let child = command.kill_on_drop(true).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        self.metrics.process_starts.inc();
+        Ok(self.child.insert(child))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn run_with_a_full_queue_is_throttled() {
+        let engine = Engine::new(Environment::system(), &mut Registry::default());
+        engine.queue_bytes.forget_permits(QUEUE_BYTES_MAX - QUEUE_ENTRY_BYTES);
+        assert!(matches!(engine.run(&Bytes::new(), Bytes::from("{}")).await, Err(RunError::Throttled)));
+        assert_eq!((engine.metrics.throttles.get(), engine.metrics.process_starts.get()), (1, 0));
+    }
+}

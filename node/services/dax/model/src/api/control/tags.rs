@@ -1,0 +1,63 @@
+//! Tags of DAX clusters, and the cluster ARNs that tag requests use.
+
+use super::{DaxFault, PlanResult, View, change, clusters, page, reply};
+use crate::{
+    api::generated::*,
+    state::{DaxChange, DaxUpdate},
+};
+use stator_aws::{
+    arn::Owner,
+    tags::{self, TagError, Tags},
+};
+
+/// Returns a cluster's ARN, such as `arn:aws:dax:us-east-1:000000000000:cache/name`.
+pub(super) fn arn(cluster: &str, owner: &Owner) -> String {
+    owner.arn("dax", format_args!("cache/{cluster}"))
+}
+
+/// Converts a request's `Tags`. Rejects duplicate keys and keys that start with `aws:`.
+pub(super) fn read(list: &[Tag]) -> Result<Tags, DaxFault> {
+    let mut all = Tags::new();
+    for Tag { key, value } in list {
+        tags::insert(&mut all, key, value.as_deref().unwrap_or_default()).map_err(|error| match error {
+            TagError::ReservedKey => DaxFault::invalid(format!("The tag key '{key}' must not start with aws:")),
+            TagError::DuplicateKey => DaxFault::invalid(format!("The tag '{key}' is specified more than once")),
+        })?;
+    }
+    Ok(all)
+}
+
+pub(super) fn tag(input: TagResourceRequest, view: &View<'_>) -> PlanResult {
+    let name = cluster_name(&input.resource_name, view)?;
+    let update = DaxUpdate::Tags { set: read(&input.tags)?, remove: Vec::new() };
+    let update = DaxChange::Update { name: name.clone(), update };
+    change(update, move |view| Ok(TagResourceResponse { tags: Some(tags_of(&name, view)?) }))
+}
+
+pub(super) fn untag(input: UntagResourceRequest, view: &View<'_>) -> PlanResult {
+    let name = cluster_name(&input.resource_name, view)?;
+    let update = DaxUpdate::Tags { set: Tags::new(), remove: input.tag_keys };
+    let update = DaxChange::Update { name: name.clone(), update };
+    change(update, move |view| Ok(UntagResourceResponse { tags: Some(tags_of(&name, view)?) }))
+}
+
+pub(super) fn list(input: ListTagsRequest, view: &View<'_>) -> PlanResult {
+    let all = tags_of(&cluster_name(&input.resource_name, view)?, view)?;
+    let (tags, next_token) = page(input.next_token, None)?.select(all);
+    reply(ListTagsResponse { tags: Some(tags), next_token })
+}
+
+/// Returns the cluster name from the ARN in `ResourceName`.
+fn cluster_name(given: &str, view: &View<'_>) -> Result<String, DaxFault> {
+    let own = arn("", view.owner);
+    let name = given.strip_prefix(&own).filter(|name| !name.is_empty());
+    name.map(str::to_ascii_lowercase).ok_or_else(|| {
+        let text = format!("{given} is not a cluster ARN of this account and region. Expected {own}NAME");
+        DaxFault::Specific(errors::INVALID_ARN, text)
+    })
+}
+
+fn tags_of(cluster: &str, view: &View<'_>) -> Result<Vec<Tag>, DaxFault> {
+    let cluster = clusters::find(cluster, view)?;
+    Ok(cluster.tags.iter().map(|(key, value)| Tag { key: key.clone(), value: Some(value.clone()) }).collect())
+}

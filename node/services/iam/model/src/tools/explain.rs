@@ -1,0 +1,164 @@
+//! Decides a request with the node's own evaluator, and describes the decision.
+
+mod actions;
+mod report;
+#[cfg(test)]
+mod tests;
+
+pub use report::Report;
+
+use crate::tools::{
+    Account, Subject,
+    account::{decode, tags},
+    time_ms,
+};
+use stator_aws::arn::Arn;
+use stator_dynamodb_model::api::operation::ItemAccess;
+use stator_policy::{Action, Context, Keys, Kind, NamedPolicy, Request, explain, find_tag};
+use std::collections::BTreeMap;
+
+/// The condition keys that the evaluator derives, so that a given value would be ignored.
+const DERIVED_KEYS: [&str; 9] = [
+    "aws:EpochTime",
+    "aws:PrincipalAccount",
+    "aws:PrincipalArn",
+    "aws:PrincipalIsAWSService",
+    "aws:PrincipalType",
+    "aws:ResourceAccount",
+    "aws:ViaAWSService",
+    "aws:userid",
+    "aws:username",
+];
+
+/// A request to explain.
+pub struct Simulation<'a> {
+    /// An action such as `dynamodb:GetItem`. The default service is DynamoDB.
+    pub action: &'a str,
+    /// An ARN, or `*`.
+    pub resource: &'a str,
+    /// Condition keys with one value each. A key with several values is repeated.
+    pub context: &'a [(String, String)],
+    /// The region of the cluster.
+    pub region: &'a str,
+    /// The current time, in milliseconds since the Unix epoch.
+    pub now_ms: u64,
+}
+
+/// The parts of a table that take part in a decision on the table, an index or a stream.
+#[derive(Default)]
+pub struct TableState {
+    /// The text of the resource-based policy.
+    pub policy: Option<String>,
+    /// The table's tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// Returns the principal, action and resource of an AccessDenied message, which may be part of a longer text.
+pub fn parse_denial(message: &str) -> Option<[String; 3]> {
+    // A terminal or a log viewer may have wrapped the message.
+    let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
+    let (before, after) = message.split_once(" is not authorized to perform: ")?;
+    let (action, rest) = after.split_once(" on resource: ")?;
+    let with_reason = rest.split_once(" because no ").or_else(|| rest.split_once(" with an explicit deny"));
+    let resource = with_reason.map_or(rest.split(' ').next()?, |(resource, _)| resource);
+    Some([before.rsplit(' ').next()?, action, resource].map(str::to_owned))
+}
+
+/// For the ARN of a table, index or stream, returns the ARN of the table, which has the tags, and the ARN that has the
+/// resource-based policy.
+pub fn table_and_policy_holder(resource: &str) -> Option<(&str, &str)> {
+    let arn = Arn::parse(resource).filter(|arn| arn.service == "dynamodb")?;
+    let Some((_, part)) = arn.resource.strip_prefix("table/")?.split_once('/') else {
+        return Some((resource, resource));
+    };
+    let table = resource.strip_suffix(part)?.strip_suffix('/')?;
+    match part.split_once('/')? {
+        ("index", _) => Some((table, table)),
+        ("stream", _) => Some((table, resource)),
+        _ => None,
+    }
+}
+
+/// Decides a request and the reads that its action requires. If one of those is denied, reports that denial.
+fn decide(request: &Request<'_>, subject: &Subject, resource_policy: Option<&NamedPolicy>) -> Report {
+    let report = |request: &Request<'_>| {
+        // A table's policy does not apply to admin calls.
+        let named = resource_policy.filter(|_| !request.action.service.eq_ignore_ascii_case("stator"));
+        let explanation = explain(request, &subject.permissions, named.map(|named| &*named.policy));
+        Report::new(request, subject, named, &explanation)
+    };
+    let report_for_all_items = |action: Action<'_>, resource: &str| {
+        let all = ItemAccess::all();
+        let context = (all.without_table(action.name), request.context);
+        report(&Request { action, resource, context: &context, ..*request })
+    };
+    if actions::reaches_all_items(request.action) {
+        return report_for_all_items(request.action, request.resource);
+    }
+    let own = report(request);
+    if !own.is_allowed {
+        return own;
+    }
+    let table = table_and_policy_holder(request.resource).map_or(request.resource, |(table, _)| table);
+    actions::required_reads(request.action)
+        .iter()
+        .map(|&name| report_for_all_items(Action { service: "dynamodb", name }, table))
+        .find(|read| !read.is_allowed)
+        .unwrap_or(own)
+}
+
+impl Simulation<'_> {
+    /// Decides the request. Unless the context says otherwise, it is made now, over TLS and from no known address.
+    pub fn run(&self, account: &Account, mut subject: Subject, table: TableState) -> Result<Report, String> {
+        let (service, name) = self.action.split_once(':').unwrap_or(("dynamodb", self.action));
+        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return Err(format!("{} is not an action: name one, such as dynamodb:GetItem", self.action));
+        }
+        let (is_sts, entity) = (service.eq_ignore_ascii_case("sts"), account.entity(self.resource));
+        let resource_policy = if is_sts && self.resource.contains(":role/") {
+            let role =
+                entity.ok_or_else(|| format!("no role has the ARN {}, so nobody may assume it", self.resource))?;
+            Some(subject.parse(self.resource, decode(&role.assume_role_policy_document), Kind::Trust)?)
+        } else {
+            // The root may always delete a policy, so that it cannot lock itself out.
+            let is_exempt = subject.caller.is_root() && name.eq_ignore_ascii_case("DeleteResourcePolicy");
+            let text = table.policy.filter(|_| !is_exempt);
+            text.map(|text| subject.parse(self.resource, text, Kind::Resource)).transpose()?
+        };
+        let resource_tags = entity.map_or(table.tags, tags);
+        let mut resource_keys = Keys::default().with_resource_tags(&resource_tags);
+        for key in resource_tags.keys().filter(|_| entity.is_some()) {
+            resource_keys = resource_keys.with(&format!("iam:ResourceTag/{key}"), find_tag(&resource_tags, key));
+        }
+        let given = self.given_keys()?;
+        let value = |key: &str| given.values(key).first().map(|text| text.to_string());
+        let now_ms = value("aws:CurrentTime").map_or(Some(self.now_ms), |text| time_ms(&text));
+        let region = value("aws:RequestedRegion");
+        let request = Request {
+            caller: &subject.caller,
+            action: Action { service, name },
+            resource: self.resource,
+            now_ms: now_ms.ok_or("aws:CurrentTime must look like 2030-01-31T12:00:00Z")?,
+            is_secure: value("aws:SecureTransport").is_none_or(|flag| flag.eq_ignore_ascii_case("true")),
+            // Without a source, `aws:SourceIp` comes from the context.
+            source: None,
+            region: region.as_deref().unwrap_or(self.region),
+            context: &(&given, &resource_keys),
+        };
+        let mut report = decide(&request, &subject, resource_policy.as_ref());
+        for remark in actions::remarks(request.action) {
+            report.text.push_str("\n\n");
+            report.text.push_str(&remark);
+        }
+        Ok(report)
+    }
+
+    fn given_keys(&self) -> Result<Keys, String> {
+        self.context.iter().try_fold(Keys::default(), |keys, (key, value)| {
+            if DERIVED_KEYS.iter().any(|derived| derived.eq_ignore_ascii_case(key)) {
+                return Err(format!("{key} cannot be set, because it follows from the principal, resource or time"));
+            }
+            Ok(keys.with(key, [value]))
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! The checks of requests that the model cannot express.
+
+use crate::{
+    api::{
+        KinesisError,
+        generated::{CreateStreamInput, StreamModeDetails},
+    },
+    state::{NewStream, RECORD_BYTES_MAX, StreamId, StreamMode, Tags},
+};
+use stator_aws::tags::is_tag_text;
+use stator_policy::{Kind, Policy};
+
+/// Converts `StreamModeDetails`.
+pub fn mode(details: &StreamModeDetails) -> StreamMode {
+    if details.stream_mode == "ON_DEMAND" { StreamMode::OnDemand } else { StreamMode::Provisioned }
+}
+
+/// Converts a count or a number of hours. The catalog refuses the value for one that is out of range.
+pub fn saturating_u32(number: impl TryInto<u32>) -> u32 {
+    number.try_into().unwrap_or(u32::MAX)
+}
+
+/// Validates CreateStream. As at AWS, a stream with neither a mode nor a `ShardCount` is on-demand.
+pub fn new_stream(input: CreateStreamInput, id: StreamId) -> Result<NewStream, KinesisError> {
+    if input.max_record_size_in_ki_b.is_some_and(|size| size != RECORD_BYTES_MAX as u64 >> 10) {
+        return Err(KinesisError::invalid("Stator does not support a MaxRecordSizeInKiB above 1024."));
+    }
+    if input.record_distribution_strategy.as_deref() == Some("AUTO") {
+        return Err(KinesisError::invalid("Stator does not support the RecordDistributionStrategy AUTO."));
+    }
+    let shard_count = input.shard_count.map(saturating_u32);
+    let implied_mode = if shard_count.is_some() { StreamMode::Provisioned } else { StreamMode::OnDemand };
+    if input.stream_mode_details.is_some_and(|details| mode(&details) != implied_mode) {
+        return Err(KinesisError::invalid("A provisioned stream needs a ShardCount, and an on-demand one has none."));
+    }
+    let tags = input.tags.unwrap_or_default();
+    check_tags(&tags)?;
+    Ok(NewStream { name: input.stream_name, id, mode: implied_mode, shard_count, tags })
+}
+
+/// Checks the characters of tags. Source: Kinesis Data Streams Developer Guide, "Tag restrictions".
+pub fn check_tags(tags: &Tags) -> Result<(), KinesisError> {
+    let is_valid = |text: &str| text.split('%').all(is_tag_text);
+    if tags.iter().all(|(key, value)| !key.starts_with("aws:") && is_valid(key) && is_valid(value)) {
+        return Ok(());
+    }
+    Err(KinesisError::invalid(
+        "A tag can have only letters, digits, spaces and _.:/=+-%@, and its key must not start with aws:.",
+    ))
+}
+
+/// Checks a resource policy.
+pub fn check_policy(document: &str) -> Result<(), KinesisError> {
+    let checked = Policy::parse(document, Kind::Resource).and_then(|policy| policy.validate());
+    checked.map_err(|error| KinesisError::invalid(format!("The policy is not valid: {error}")))
+}

@@ -1,0 +1,102 @@
+//! Lambda's state in the catalog (the cluster's metadata): functions, layers, provisioned concurrency and event
+//! source mappings, and the changes to them.
+//!
+//! This crate is pure and deterministic. It knows neither Lambda's wire protocol nor how functions run.
+
+mod function;
+mod function_changes;
+mod kinesis_mapping;
+mod layer;
+mod mapping;
+mod mapping_changes;
+mod provisioned;
+mod queue_mapping;
+mod refusal;
+mod sections;
+#[cfg(test)]
+mod tests;
+mod url;
+
+pub use function::*;
+pub use function_changes::check_tags;
+pub use kinesis_mapping::*;
+pub use layer::*;
+pub use mapping::*;
+pub use provisioned::*;
+pub use queue_mapping::*;
+pub use refusal::*;
+pub use sections::restore_function;
+pub use url::*;
+
+use stator_catalog::{Catalog, section};
+
+/// Enables this process to decode Lambda's sections of the catalog.
+pub fn register() {
+    section::register::<Functions>();
+    section::register::<Mappings>();
+    section::register::<QueueMappings>();
+    section::register::<KinesisMappings>();
+    section::register::<Layers>();
+    section::register::<FunctionUrls>();
+    section::register::<ProvisionedConcurrency>();
+    section::register::<sections::LatestDescriptions>();
+}
+
+/// Accessors for Lambda's sections of the catalog.
+pub trait LambdaCatalog {
+    /// Returns all Lambda functions.
+    fn functions(&self) -> &Functions;
+
+    /// Returns the event source mappings of tables' streams.
+    fn mappings(&self) -> &Mappings;
+
+    /// Returns the event source mappings of queues.
+    fn queue_mappings(&self) -> &QueueMappings;
+
+    /// Returns the event source mappings of Kinesis streams.
+    fn kinesis_mappings(&self) -> &KinesisMappings;
+
+    /// Returns all function URLs.
+    fn function_urls(&self) -> &FunctionUrls;
+
+    /// Returns all layers.
+    fn layers(&self) -> &Layers;
+
+    /// Returns the provisioned concurrency of all functions.
+    fn provisioned_concurrency(&self) -> &ProvisionedConcurrency;
+
+    /// Returns the total size in bytes of the zip files of all function versions and layer versions.
+    fn code_bytes(&self) -> u64 {
+        self.functions().iter().map(|function| function.code_bytes()).sum::<u64>() + self.layers().code_bytes()
+    }
+}
+
+impl LambdaCatalog for Catalog {
+    fn functions(&self) -> &Functions {
+        self.section()
+    }
+
+    fn mappings(&self) -> &Mappings {
+        self.section()
+    }
+
+    fn queue_mappings(&self) -> &QueueMappings {
+        self.section()
+    }
+
+    fn kinesis_mappings(&self) -> &KinesisMappings {
+        self.section()
+    }
+
+    fn function_urls(&self) -> &FunctionUrls {
+        self.section()
+    }
+
+    fn layers(&self) -> &Layers {
+        self.section()
+    }
+
+    fn provisioned_concurrency(&self) -> &ProvisionedConcurrency {
+        self.section()
+    }
+}

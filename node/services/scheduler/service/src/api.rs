@@ -1,0 +1,52 @@
+//! The wire layer of the EventBridge Scheduler API: validates requests, and builds responses and payloads.
+//!
+//! Parsing terminates and never panics for any input. All code is pure. Source: Amazon EventBridge Scheduler API
+//! Reference and User Guide.
+
+pub mod generated;
+mod payload;
+pub mod schedules;
+
+pub use generated::Operation;
+pub use payload::RunContext;
+
+use crate::state::{GroupRefusal, Groups, Tags};
+use generated::{Tag, errors};
+use stator_aws::{ErrorResponse, arn::Owner, tags};
+use stator_catalog::CatalogRefusal;
+
+/// Returns the ARN of a schedule group.
+pub fn group_arn(owner: &Owner, group: &str) -> String {
+    owner.arn("scheduler", format_args!("schedule-group/{group}"))
+}
+
+/// Returns the ARN of a schedule.
+pub fn schedule_arn(owner: &Owner, group: &str, name: &str) -> String {
+    owner.arn("scheduler", format_args!("schedule/{group}/{name}"))
+}
+
+/// Returns a `ValidationException`.
+pub fn invalid(message: impl Into<String>) -> ErrorResponse {
+    errors::VALIDATION.response(message)
+}
+
+/// Returns the error for a change that the catalog has refused.
+pub fn refused(refusal: CatalogRefusal) -> ErrorResponse {
+    let exception = match refusal.get::<Groups>() {
+        Some(GroupRefusal::Exists(_)) => errors::CONFLICT,
+        Some(GroupRefusal::NotFound(_)) => errors::RESOURCE_NOT_FOUND,
+        Some(GroupRefusal::TooManyGroups) => errors::SERVICE_QUOTA_EXCEEDED,
+        Some(GroupRefusal::IsDefault | GroupRefusal::TooManyTags) | None => errors::VALIDATION,
+    };
+    exception.response(refusal.to_string())
+}
+
+/// Validates the tags of a request.
+pub fn tags_of(given: &[Tag]) -> Result<Tags, ErrorResponse> {
+    let mut all = Tags::new();
+    for Tag { key, value } in given {
+        let error = |_| invalid(format!("The tag key {key} is repeated or starts with aws:."));
+        tags::insert(&mut all, key, value).map_err(error)?;
+    }
+    Ok(all)
+}

@@ -1,0 +1,87 @@
+//! Checks new messages. Source: SQS Developer Guide, "Amazon SQS message quotas" and "Message metadata".
+
+use super::{Attribute, Content};
+use crate::{
+    api::{SqsError, generated::errors, requests::check_token},
+    state::Queue,
+};
+
+const ATTRIBUTES_MAX: usize = 10;
+/// The most bytes in the name or the type of an attribute.
+const NAME_BYTES_MAX: usize = 256;
+const TRACE_HEADER_BYTES_MAX: usize = 4_096;
+
+impl Content {
+    /// Returns whether a message can carry this `AWSTraceHeader`.
+    pub fn is_trace_header(header: &str) -> bool {
+        (1..=TRACE_HEADER_BYTES_MAX).contains(&header.len()) && header.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+    }
+
+    /// Fails if `queue` does not accept the message.
+    pub fn check(&self, queue: &Queue) -> Result<(), SqsError> {
+        if self.body.is_empty() {
+            return Err(SqsError::missing("MessageBody"));
+        }
+        if self.bytes() > queue.message_bytes_max {
+            let limit = queue.message_bytes_max;
+            return Err(SqsError::invalid(format!("Message must be shorter than {limit} bytes, with its attributes.")));
+        }
+        if !is_xml_text(&self.body) {
+            let message = "The message body has a character that XML does not allow. Encode the body, as with base64.";
+            return Err(SqsError::new(errors::INVALID_MESSAGE_CONTENTS, message));
+        }
+        if self.attributes.len() > ATTRIBUTES_MAX {
+            return Err(SqsError::invalid(format!("A message can have at most {ATTRIBUTES_MAX} attributes.")));
+        }
+        self.attributes.iter().try_for_each(|(name, attribute)| check_attribute(name, attribute))?;
+        if !self.trace_header.as_deref().is_none_or(Content::is_trace_header) {
+            let text = format!("AWSTraceHeader must have 1 to {TRACE_HEADER_BYTES_MAX} printable ASCII characters.");
+            return Err(SqsError::invalid(text));
+        }
+        check_token("MessageGroupId", self.group_id.as_deref())?;
+        check_token("MessageDeduplicationId", self.deduplication_id.as_deref())?;
+        match (queue.is_fifo(), &self.deduplication_id) {
+            (false, Some(_)) => Err(SqsError::invalid("MessageDeduplicationId is only valid for FIFO queues.")),
+            (true, _) if self.group_id.is_none() => Err(SqsError::missing("MessageGroupId")),
+            (true, None) if !queue.fifo.content_based_deduplication => Err(SqsError::invalid(
+                "Pass a MessageDeduplicationId, or enable ContentBasedDeduplication for the queue.",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_xml_text(text: &str) -> bool {
+    // Without an early exit, the compiler vectorizes this loop. Both U+FFFE and U+FFFF start with the byte 0xEF.
+    let is_suspect = |byte: u8| (byte < 0x20) & (byte != b'\t') & (byte != b'\n') & (byte != b'\r') | (byte == 0xEF);
+    !text.bytes().fold(false, |found, byte| found | is_suspect(byte))
+        || text.chars().all(|one| matches!(one, '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'..))
+}
+
+fn check_attribute(name: &str, attribute: &Attribute) -> Result<(), SqsError> {
+    let is_part = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
+    };
+    let is_reserved = |first: &str| first.eq_ignore_ascii_case("aws") || first.eq_ignore_ascii_case("amazon");
+    if name.len() > NAME_BYTES_MAX
+        || !name.split('.').all(is_part)
+        || name.split_once('.').is_some_and(|(first, _)| is_reserved(first))
+    {
+        return Err(SqsError::invalid(
+            "The name of a message attribute must have at most 256 letters, digits, hyphens, underscores and single \
+             periods. It must not start or end with a period, or start with AWS. or Amazon.",
+        ));
+    }
+    let invalid = |rule: &str| Err(SqsError::invalid(format!("The message attribute '{name}' must have {rule}.")));
+    let (data_type, text) = (&attribute.data_type, || str::from_utf8(&attribute.value).ok());
+    match data_type.split_once('.').map_or(data_type.as_str(), |(base, _)| base) {
+        _ if data_type.len() > NAME_BYTES_MAX || !is_xml_text(data_type) => invalid("a type of at most 256 characters"),
+        base if !["String", "Number", "Binary"].contains(&base) => invalid("the type String, Number or Binary"),
+        _ if attribute.value.is_empty() => invalid("a non-empty value of its type"),
+        "String" if !text().is_some_and(is_xml_text) => invalid("only characters that XML allows"),
+        "Number" if !text().is_some_and(|text| text.parse().is_ok_and(f64::is_finite)) => {
+            invalid("a number as its value")
+        }
+        _ => Ok(()),
+    }
+}

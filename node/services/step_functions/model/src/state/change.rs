@@ -1,0 +1,239 @@
+//! The changes of state machines and activities.
+
+use crate::state::{
+    Activity, Configuration, DefinitionText, Logging, Machine, Revision, SECTION_BYTES_MAX, TAGS_MAX, Tags, Workflows,
+};
+use serde::{Deserialize, Serialize};
+use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, section::Section};
+use std::sync::Arc;
+
+/// The name of a resource that has tags.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ResourceName {
+    /// A state machine.
+    Machine(String),
+    /// An activity.
+    Activity(String),
+}
+
+/// The settings of an UpdateStateMachine request. `None` keeps the current value.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct ConfigurationUpdate {
+    /// The new definition.
+    pub definition: Option<DefinitionText>,
+    /// The new role.
+    pub role_arn: Option<String>,
+    /// The new logging settings.
+    pub logging: Option<Logging>,
+    /// The new tracing setting.
+    pub is_tracing_enabled: Option<bool>,
+}
+
+/// A change of the state machines and activities.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum WorkflowChange {
+    /// Creates a state machine. As at AWS, it succeeds without effect if one exists that differs at most in its role
+    /// and tags (CreateStateMachine in the API Reference).
+    CreateMachine {
+        /// The state machine's name.
+        name: String,
+        /// Whether its type is `EXPRESS`.
+        is_express: bool,
+        /// Its settings.
+        configuration: Configuration,
+        /// Its tags.
+        tags: Tags,
+    },
+    /// Gives a state machine a new revision, unless its settings stay the same.
+    UpdateMachine {
+        /// The state machine's name.
+        name: String,
+        /// Its id, because the definition was validated for the type of this state machine.
+        id: u64,
+        /// The settings to change.
+        update: ConfigurationUpdate,
+    },
+    /// Creates an activity, unless it exists.
+    CreateActivity {
+        /// The activity's name.
+        name: String,
+        /// Its tags.
+        tags: Tags,
+    },
+    /// Deletes a state machine or an activity, if it exists.
+    Delete(ResourceName),
+    /// Sets and removes tags.
+    Tag {
+        /// The tagged resource.
+        resource: ResourceName,
+        /// The tags to add or overwrite.
+        set: Tags,
+        /// The keys of the tags to remove.
+        remove: Vec<String>,
+    },
+    /// Adds a state machine from a cluster backup with a new id, unless one has its name.
+    RestoreMachine(Arc<Machine>),
+    /// Adds an activity from a cluster backup with a new id, unless one has its name.
+    RestoreActivity(Arc<Activity>),
+    /// Records that the executions of the deleted state machine with this id are removed.
+    FinishDeletion(u64),
+}
+
+/// The result of a creation or an update. Without it, the result is `Done` or `Unchanged`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct WorkflowOutcome {
+    /// The id of the created resource, or of the revision.
+    pub id: u64,
+    /// The time of the creation, or of the revision.
+    pub at_ms: u64,
+}
+
+/// The reason why a change was refused. The texts are the API's error messages.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum WorkflowRefusal {
+    /// A state machine with this name has other settings.
+    #[error("State Machine Already Exists: '{0}' has another definition, type, logging or tracing configuration.")]
+    MachineExists(String),
+    /// The state machine to update does not exist.
+    #[error("State Machine Does Not Exist: '{0}'")]
+    MachineNotFound(String),
+    /// The resource to tag does not exist.
+    #[error("Resource not found: '{0}'")]
+    ResourceNotFound(String),
+    /// The resource would have too many tags.
+    #[error("A resource can have at most {TAGS_MAX} tags.")]
+    TooManyTags,
+    /// The section would exceed [`SECTION_BYTES_MAX`].
+    #[error("State machines and activities may take at most {} MiB together. Delete some.", SECTION_BYTES_MAX >> 20)]
+    Full,
+}
+
+type Changed = Result<Option<WorkflowOutcome>, WorkflowRefusal>;
+
+impl Workflows {
+    fn change(&mut self, change: WorkflowChange, now_ms: u64) -> Changed {
+        match change {
+            WorkflowChange::CreateMachine { name, is_express, configuration, tags } => {
+                return self.create_machine((name, is_express, configuration), tags, now_ms);
+            }
+            WorkflowChange::UpdateMachine { name, id, update } => return self.update_machine(name, id, update, now_ms),
+            WorkflowChange::CreateActivity { name, tags } => {
+                check_tags(&tags)?;
+                let activity = self.add_activity(Activity { id: 0, name, created_ms: now_ms, tags }, now_ms);
+                return Ok(Some(WorkflowOutcome { id: activity.id, at_ms: activity.created_ms }));
+            }
+            WorkflowChange::Delete(ResourceName::Machine(name)) => {
+                self.deleted_machines.extend(self.machines.remove(&name).map(|machine| machine.id));
+            }
+            WorkflowChange::FinishDeletion(id) => _ = self.deleted_machines.remove(&id),
+            WorkflowChange::Delete(ResourceName::Activity(name)) => drop(self.activities.remove(&name)),
+            WorkflowChange::Tag { resource, set, remove } => {
+                let tags = self.tags_mut(resource)?;
+                tags.retain(|key, _| !remove.contains(key));
+                tags.extend(set);
+                check_tags(tags)?;
+            }
+            WorkflowChange::RestoreMachine(machine) => drop(self.add_machine(Arc::unwrap_or_clone(machine), now_ms)),
+            WorkflowChange::RestoreActivity(it) => drop(self.add_activity(Arc::unwrap_or_clone(it), now_ms)),
+        }
+        Ok(None)
+    }
+
+    fn next_id(&mut self, now_ms: u64) -> u64 {
+        self.last_id = now_ms.max(self.last_id + 1);
+        self.last_id
+    }
+
+    fn create_machine(&mut self, machine: (String, bool, Configuration), tags: Tags, now_ms: u64) -> Changed {
+        check_tags(&tags)?;
+        let (name, is_express, configuration) = machine;
+        let revision = Arc::new(Revision { id: 0, updated_ms: now_ms, configuration: configuration.clone() });
+        let stored = self.add_machine(Machine { id: 0, name, is_express, created_ms: now_ms, revision, tags }, now_ms);
+        let current = &stored.revision.configuration;
+        let requested = Configuration { role_arn: current.role_arn.clone(), ..configuration };
+        if stored.is_express != is_express || *current != requested {
+            return Err(WorkflowRefusal::MachineExists(stored.name.clone()));
+        }
+        Ok(Some(WorkflowOutcome { id: stored.id, at_ms: stored.created_ms }))
+    }
+
+    /// Adds the state machine with a new id, unless one has its name. Returns the stored one.
+    fn add_machine(&mut self, mut machine: Machine, now_ms: u64) -> Arc<Machine> {
+        if !self.machines.contains_key(&machine.name) {
+            machine.id = self.next_id(now_ms);
+            Arc::make_mut(&mut machine.revision).id = machine.id;
+        }
+        self.machines.entry(machine.name.clone()).or_insert_with(|| Arc::new(machine)).clone()
+    }
+
+    /// Adds the activity with a new id, unless one has its name. Returns the stored one.
+    fn add_activity(&mut self, mut activity: Activity, now_ms: u64) -> Arc<Activity> {
+        if !self.activities.contains_key(&activity.name) {
+            activity.id = self.next_id(now_ms);
+        }
+        self.activities.entry(activity.name.clone()).or_insert_with(|| Arc::new(activity)).clone()
+    }
+
+    fn update_machine(&mut self, name: String, id: u64, update: ConfigurationUpdate, now_ms: u64) -> Changed {
+        let Some(machine) = self.machines.get(&name).filter(|machine| machine.id == id) else {
+            return Err(WorkflowRefusal::MachineNotFound(name));
+        };
+        let mut machine = Machine::clone(machine);
+        let current = machine.revision.configuration.clone();
+        let configuration = Configuration {
+            definition: update.definition.unwrap_or(current.definition),
+            role_arn: update.role_arn.unwrap_or(current.role_arn),
+            logging: update.logging.unwrap_or(current.logging),
+            is_tracing_enabled: update.is_tracing_enabled.unwrap_or(current.is_tracing_enabled),
+        };
+        if configuration != machine.revision.configuration {
+            machine.revision = Arc::new(Revision { id: self.next_id(now_ms), updated_ms: now_ms, configuration });
+        }
+        let outcome = WorkflowOutcome { id: machine.revision.id, at_ms: machine.revision.updated_ms };
+        self.machines.insert(name, Arc::new(machine));
+        Ok(Some(outcome))
+    }
+
+    fn tags_mut(&mut self, resource: ResourceName) -> Result<&mut Tags, WorkflowRefusal> {
+        let (tags, name) = match resource {
+            ResourceName::Machine(name) => (self.machines.get_mut(&name).map(|it| &mut Arc::make_mut(it).tags), name),
+            ResourceName::Activity(name) => {
+                (self.activities.get_mut(&name).map(|it| &mut Arc::make_mut(it).tags), name)
+            }
+        };
+        tags.ok_or(WorkflowRefusal::ResourceNotFound(name))
+    }
+}
+
+fn check_tags(tags: &Tags) -> Result<(), WorkflowRefusal> {
+    if tags.len() > TAGS_MAX { Err(WorkflowRefusal::TooManyTags) } else { Ok(()) }
+}
+
+impl Section for Workflows {
+    const NUMBER: u8 = 150;
+    type Change = WorkflowChange;
+    type Outcome = WorkflowOutcome;
+    type Refusal = WorkflowRefusal;
+
+    fn apply(change: WorkflowChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        let mut workflows = catalog.section::<Workflows>().clone();
+        let outcome = workflows.change(change, at.now_ms)?;
+        if workflows.bytes() > SECTION_BYTES_MAX {
+            return Err(WorkflowRefusal::Full.into());
+        }
+        let is_changed = workflows != *catalog.section::<Workflows>();
+        if is_changed {
+            *catalog.section_mut::<Workflows>() = workflows;
+        }
+        Ok(match outcome {
+            Some(outcome) => Outcome::of::<Workflows>(outcome),
+            None if is_changed => Outcome::Done,
+            None => Outcome::Unchanged,
+        })
+    }
+
+    stator_catalog::section_vtable!();
+}
+
+stator_catalog::section_from!(Workflows: WorkflowChange => Change);
+stator_catalog::section_from!(Workflows: WorkflowRefusal => CatalogRefusal);
