@@ -28,7 +28,7 @@ DAY_SECONDS = 24 * 60 * 60
 # SQS's longest delay, which the waiting messages have, and the delay of the measured ones.
 DELAY_SECONDS_MAX, DELAY_SECONDS = 900, 2
 SENT, RECEIVED = "SentTimestamp", "ApproximateFirstReceiveTimestamp"
-DELIVERED = 'stator_scheduler_deliveries_total{outcome="delivered"}'
+DELIVERED = 'stator_messages_deliveries_total{kind="schedule",outcome="delivered"}'
 PUSH_DELAY = re.compile(r'stator_messages_push_delay_seconds_bucket\{(?=.*kind="schedule").*le="(.+?)".*\} (\d+)')
 
 

@@ -230,19 +230,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorMessagesNearQuota", severity="page"}', value: 1}
 
-  - name: an event of a bucket is dropped
+  - name: a topic discards its first message, and no further one
     interval: 1m
     input_series:
-      - series: 'stator_object_events_deliveries_total{job="stator", cluster="c", instance="1", outcome="dropped"}'
-        values: 0x5 1x10
+      - series: >-
+          stator_discarded_last_timestamp_seconds{job="stator", cluster="c", instance="1", kind="topic", resource="t",
+          reason="denied"}
+        values: _x5 300x40
     promql_expr_test:
-      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
-        eval_time: 5m
-        exp_samples: []
-      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+      - expr: sum without (alertstate, job, cluster, kind, reason) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
-          - {labels: '{alertname="StatorObjectEventsDropped", severity="ticket"}', value: 1}
+          - {labels: '{alertname="StatorMessagesDiscarded", resource="t", severity="ticket"}', value: 1}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+        exp_samples: []
 
   - name: a region misses one check, and later stays unreachable from one node
     interval: 1m

@@ -144,16 +144,15 @@ groups:
           summary: "Messages in cluster {{ $labels.cluster }} take {{ $value | humanizePercentage }} of their quota"
           runbook: docs/operations/runbook.md#statormessagesnearquota
 
-      # Polls that fail only delay events, and count as stalled work.
-      - alert: StatorObjectEventsDropped
+      - alert: StatorMessagesDiscarded
         expr: |
-          sum by (cluster) (increase(stator_object_events_deliveries_total{outcome="dropped"}[30m])) > 0
+          max by (cluster, kind, resource, reason) (stator_discarded_last_timestamp_seconds) > time() - 30 * 60
         for: 1m
         labels:
           severity: ticket
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has discarded events of a bucket; the log names the destination"
-          runbook: docs/operations/runbook.md#statorobjecteventsdropped
+          summary: "The {{ $labels.kind }} {{ $labels.resource }} has discarded messages ({{ $labels.reason }})"
+          runbook: docs/operations/runbook.md#statormessagesdiscarded
 
       # One node is enough, because each node sends the changes of the partitions that it leads.
       - alert: StatorRegionUnreachable

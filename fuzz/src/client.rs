@@ -155,8 +155,12 @@ pub fn filter(input: &[u8]) {
     assert!(message.into_record("", &alone).is_none_or(|json| Json::parse(&json).is_some()));
     let source = stator_lambda_model::trigger::kinesis::Source { filter: alone.clone(), ..Default::default() };
     let data = stator_kinesis_model::state::Record { partition_key: pattern.to_owned(), data: record.to_vec().into() };
-    let converted =
-        source.convert_record(stator_kinesis_model::state::SequenceNumber { shard: 0, number: 1 }, 0, 0, &data);
+    let converted = source.convert_record(
+        stator_kinesis_model::state::SequenceNumber { shard: 0, number: 1 },
+        0,
+        Default::default(),
+        &data,
+    );
     assert!(!converted.is_visible || Json::parse(&converted.json).is_some());
     let record = serde_json::from_slice(record).unwrap_or_default();
     let combined = stator_lambda_model::trigger::Filter::parse([r#"{"no such": ["x"]}"#, pattern])

@@ -28,7 +28,7 @@ pub fn request(input: &[u8]) {
     let entries = PutEventsRequest::parse(input).map(|request| request.entries).unwrap_or_default();
     for entry in entries.iter().filter_map(|entry| Entry::from_request(entry).ok()) {
         let json = entry.to_event(1, &owner, NOW_MS);
-        let Ok(parsed) = event::parse(&json) else { continue };
+        let parsed = stator_patterns::read(&json).expect("an event is JSON");
         assert_eq!(parsed["source"], *entry.source, "a detail must not change the event's other fields");
         targets.values().for_each(|target| drop(payload(&target.input, &json, Context::default())));
     }

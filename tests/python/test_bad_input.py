@@ -1,6 +1,6 @@
 """Calls each operation with each parameter missing, null, of the wrong type, or outside the limits in botocore's model.
 
-The unit tests of `node/services/dynamodb/model/src/api` check the exact messages. These tests check that every such request gets
+The unit tests of `stator-dynamodb-model` check the exact messages. These tests check that every such request gets
 HTTP 400 with the expected error type.
 """
 

@@ -286,7 +286,7 @@ def test_events_reach_a_function_a_topic_and_the_default_bus(bucket, node):
 
 
 def test_delivery_is_dropped_if_the_queue_no_longer_allows_the_bucket(bucket, node):
-    url, metric = bucket.webhook(), 'stator_object_events_deliveries_total{outcome="dropped"}'
+    url, metric = bucket.webhook(), 'stator_messages_deliveries_total{kind="bucket",outcome="discarded"}'
     bucket.notify_queue()
     bucket.sqs.set_queue_attributes(QueueUrl=bucket.queue_url, Attributes={"Policy": Bucket(node).policy("sqs:*")})
     before = node.metric(metric)

@@ -16,7 +16,10 @@ use stator_cluster::{
     progress::{WorkKind, WorkReport},
     stream_quota,
 };
-use stator_environment::Environment;
+use stator_environment::{
+    Environment,
+    discards::{Cause, Total},
+};
 use stator_item::NodeId;
 use stator_proto::admin::{MappingLag, NodeDisk, NodeEncryption, NodeHealth};
 use std::{
@@ -29,6 +32,9 @@ use std::{
 const DEPENDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of failing APIs, distributions and token issuers that a node names in its notices.
 const FAILURES_MAX: usize = 5;
+/// The number of causes of discards that a node names in its notices, and for how long after the last discard.
+const DISCARDS_MAX: usize = 10;
+const DISCARD_NOTICE_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The health reports of all live nodes.
 #[derive(Default)]
@@ -110,7 +116,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     let without_majority = NoMajority::seen_by(&admin.node).unwrap_or_default().groups;
     NodeHealth {
         warnings: [own_warnings(admin), admin.links.replica_warnings(&catalog)].concat(),
-        notices: own_notices(admin).into_iter().chain(time_scale_notice(admin)).collect(),
+        notices: own_notices(admin).into_iter().chain(discard_notices(admin)).chain(time_scale_notice(admin)).collect(),
         lacks_archive: AcceleratorView(&catalog).is_storage_node(admin.node.id()).then_some(admin.archive.is_default),
         unreachable_regions: admin.links.unreachable().into_iter().collect(),
         unresponsive_nodes_ms: unresponsive.map(|(node, ago)| (node.0, ago.as_millis() as u64)).collect(),
@@ -151,6 +157,20 @@ fn time_scale_notice(admin: &Administration) -> Option<String> {
     (factor > 1).then(|| {
         format!("node {node} runs with --time-scale {factor}, so stream records and recovery points expire early")
     })
+}
+
+/// Returns the resources that have lost messages on this node lately. They are not warnings, because any client may
+/// cause them.
+fn discard_notices(admin: &Administration) -> Vec<String> {
+    let (node, environment) = (admin.node.id(), admin.node.environment());
+    let mut recent = environment.discards.totals();
+    recent.retain(|(_, total)| environment.clock.wall_ms() < total.last_ms + DISCARD_NOTICE_MS);
+    let more = (recent.len() > DISCARDS_MAX).then(|| "more resources have discarded messages".to_owned());
+    let named = recent.iter().take(DISCARDS_MAX).map(|(Cause { kind, resource, reason }, Total { count, .. })| {
+        format!("{} {resource} has discarded {count} of its messages ({reason})", kind.replace('_', " "))
+    });
+    let page = "docs/operations/runbook.md#statormessagesdiscarded";
+    named.chain(more).map(|line| format!("on node {node}, {line}. See {page}")).collect()
 }
 
 /// Returns the failures of this node's public listener. They are not warnings, because any client may cause them.

@@ -111,11 +111,11 @@ pub fn start(
     stator_backup_service::start_jobs(&mut jobs, archive, network, log, registry);
     let retention = settings.dynamodb.stream_retention();
     stator_stream_archive_service::start_jobs(node, archive, &settings.stream_archive, retention, registry);
-    let mut messaging = Messaging::new(&jobs, &settings.messaging);
+    let mut messaging = Messaging::new(&jobs, &settings.messaging, registry);
     let buckets = archive.buckets.clone();
     stator_lambda_service::start_jobs(&mut jobs, &mut messaging, &settings.lambda, invoker.clone(), buckets, registry);
     stator_sqs_service::start_jobs(&mut messaging, registry);
-    stator_sns_service::start_jobs(&jobs, &mut messaging, &settings.sns, registry);
+    stator_sns_service::start_jobs(&jobs, &mut messaging, &settings.sns);
     stator_eventbridge_service::start_jobs(&jobs, &mut messaging, registry);
     stator_scheduler_service::start_jobs(&jobs, &mut messaging, registry);
     stator_kinesis_service::shards::start_jobs(&mut jobs, &mut messaging, registry);

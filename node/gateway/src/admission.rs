@@ -89,23 +89,30 @@ impl Drop for Reservation {
 /// A slot for one request or connection in a budget. A gauge tracks how many permits are held.
 pub struct Permit {
     _reservation: Reservation,
-    gauge: Gauge,
+    _counted: Counted,
 }
 
 impl Permit {
     /// Takes a permit from the budget, or returns `None` if all permits are in use.
     pub fn acquire(budget: &Arc<Budget>, gauge: &Gauge) -> Option<Permit> {
         let mut reservation = Reservation::empty(budget);
-        reservation.grow(1).then(|| {
-            gauge.inc();
-            Permit { _reservation: reservation, gauge: gauge.clone() }
-        })
+        reservation.grow(1).then(|| Permit { _reservation: reservation, _counted: Counted::new(gauge) })
     }
 }
 
-impl Drop for Permit {
+/// Adds one to a gauge until it is dropped.
+pub(crate) struct Counted(Gauge);
+
+impl Counted {
+    pub fn new(gauge: &Gauge) -> Counted {
+        gauge.inc();
+        Counted(gauge.clone())
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
-        self.gauge.dec();
+        self.0.dec();
     }
 }
 

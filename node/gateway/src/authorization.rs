@@ -13,23 +13,18 @@ use crate::{
     pipeline::Call,
     role_client::SentByService,
 };
-use parking_lot::Mutex;
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
 use stator_iam::{
-    Iam, Identity, StoredCaller, StoredCredential, denial_message,
+    Iam, Identity, Resource, StoredCaller, StoredCredential, WithTags, denial_message,
     session::{ParentKey, Session},
 };
-use stator_policy::{Action, Caller, Context, Denial, Keys, Kind, Layer, Permissions, Policy, Request, decide};
+use stator_item::{Lineage, lineage::TRACE_HEADER};
+use stator_policy::{Action, Caller, Context, Denial, Keys, Layer, Permissions, Policy, Request, decide};
 use std::{
-    borrow::Cow,
-    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, atomic::Ordering},
 };
-
-/// Capacity of the cache of parsed policies.
-const POLICIES_MAX: usize = 1_000;
 
 const PASS_ROLE: Action<'static> = Action { service: "iam", name: "PassRole" };
 
@@ -42,67 +37,6 @@ pub struct Peer {
     pub is_secure: bool,
     /// Whether the client connected to [`Port::Operators`](crate::Port), which serves only health checks and metrics.
     pub is_operator: bool,
-}
-
-/// Cache of parsed policies, keyed by their unique revision. It is cleared when it reaches [`POLICIES_MAX`] entries.
-#[derive(Default)]
-pub(crate) struct PolicyCache(Mutex<BTreeMap<u64, Arc<Policy>>>);
-
-impl PolicyCache {
-    fn get(&self, stored: &ResourcePolicy) -> Result<Arc<Policy>, Error> {
-        let mut policies = self.0.lock();
-        if let Some(policy) = policies.get(&stored.revision) {
-            return Ok(policy.clone());
-        }
-        // Policies are validated before they are stored, but a newer release may have stored one that this release
-        // cannot parse.
-        let policy = Policy::parse(&stored.document, Kind::Resource).map_err(|error| {
-            tracing::warn!(
-                %error,
-                revision = stored.revision,
-                "cannot parse a resource-based policy, so requests that it covers are rejected"
-            );
-            Error::internal()
-        })?;
-        if policies.len() >= POLICIES_MAX {
-            policies.clear();
-        }
-        Ok(policies.entry(stored.revision).or_insert(Arc::new(policy)).clone())
-    }
-}
-
-/// The resource of an action. The methods are called only if the decision needs them, so most requests format no ARN.
-pub trait Resource {
-    /// Returns the resource's ARN.
-    fn arn(&self, owner: &Owner) -> String;
-
-    /// Returns the resource-based policy that applies, if there is one.
-    fn policy<'a>(&'a self, _catalog: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        None
-    }
-
-    /// Returns the value of one of the resource's tags, for the condition key `aws:ResourceTag/<key>`.
-    fn tag<'a>(&'a self, _catalog: &'a Catalog, _key: &str) -> Option<&'a str> {
-        None
-    }
-
-    /// Returns whether the account root may perform the action even if the resource's policy denies it.
-    fn exempts_root(&self, _action: Action<'_>) -> bool {
-        false
-    }
-}
-
-/// A resource without a policy, given by its ARN.
-impl Resource for &str {
-    fn arn(&self, _: &Owner) -> String {
-        (*self).to_owned()
-    }
-}
-
-impl Resource for String {
-    fn arn(&self, _: &Owner) -> String {
-        self.clone()
-    }
 }
 
 /// The resource of actions that apply to no particular one, such as ListTables.
@@ -128,26 +62,6 @@ impl Resource for RoleArn<'_> {
     }
 }
 
-/// Adds the tags of a resource to the condition keys that its service supplies.
-struct WithTags<'a, R> {
-    context: &'a dyn Context,
-    resource: &'a R,
-    catalog: &'a Catalog,
-    /// Whether the tags are also available as `iam:ResourceTag/<key>`.
-    is_iam_resource: bool,
-}
-
-impl<R: Resource> Context for WithTags<'_, R> {
-    fn values(&self, key: &str) -> Vec<Cow<'_, str>> {
-        let iam_key = || key.strip_prefix("iam:resourcetag/").filter(|_| self.is_iam_resource);
-        let tag_key = key.strip_prefix("aws:resourcetag/").or_else(iam_key);
-        match tag_key.and_then(|tag_key| self.resource.tag(self.catalog, tag_key)) {
-            Some(value) => vec![value.into()],
-            None => self.context.values(key),
-        }
-    }
-}
-
 /// A denied request: the resource's ARN, and the message for the client.
 struct Denied {
     arn: String,
@@ -159,7 +73,7 @@ impl Call<'_> {
     ///
     /// # Errors
     /// `AccessDenied`, which is also recorded for the audit log.
-    pub fn authorize(&self, action: Action<'_>, resource: &impl Resource) -> Result<(), Error> {
+    pub fn authorize(&self, action: Action<'_>, resource: &dyn Resource) -> Result<(), Error> {
         self.authorize_with(action, resource, &())
     }
 
@@ -167,7 +81,7 @@ impl Call<'_> {
     pub fn authorize_with(
         &self,
         action: Action<'_>,
-        resource: &impl Resource,
+        resource: &dyn Resource,
         context: &dyn Context,
     ) -> Result<(), Error> {
         let denied = self.evaluate(action, resource, context)?;
@@ -176,13 +90,13 @@ impl Call<'_> {
 
     /// Like [`authorize_with`](Call::authorize_with), but the decision is not recorded. This is for replies that leave
     /// out the parts that are denied.
-    pub fn is_allowed(&self, action: Action<'_>, resource: &impl Resource, context: &dyn Context) -> bool {
+    pub fn is_allowed(&self, action: Action<'_>, resource: &dyn Resource, context: &dyn Context) -> bool {
         matches!(self.evaluate(action, resource, context), Ok(None))
     }
 
     /// Like [`is_allowed`](Call::is_allowed), with the caller's current permissions in this node's catalog. This is for
     /// requests that have waited. Returns `false` if the credential has expired or has been revoked.
-    pub fn is_still_allowed(&self, action: Action<'_>, resource: &impl Resource, context: &dyn Context) -> bool {
+    pub fn is_still_allowed(&self, action: Action<'_>, resource: &dyn Resource, context: &dyn Context) -> bool {
         let Ok(sender) = self.sender().and_then(|old| self.gateway.authenticator.refresh(old)) else { return false };
         // Use a new call, because the sender of a call can be replaced only once.
         let call = Call::new(self.gateway, self.id, self.head, self.peer, self.received);
@@ -271,17 +185,17 @@ impl Call<'_> {
     pub fn check_not_denied(
         &self,
         action: Action<'_>,
-        resource: &impl Resource,
+        resource: &dyn Resource,
         context: &dyn Context,
     ) -> Result<(), Error> {
         let (Some(denied), Some(signer)) = (self.evaluate(action, resource, context)?, self.signer()?) else {
             return Ok(());
         };
         let catalog = self.gateway.tables.catalog();
-        let stored = resource.policy(&catalog).map(|stored| self.gateway.policies.get(stored)).transpose()?;
+        let stored = resource.policy(&catalog).map(ResourcePolicy::parsed);
         let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: false };
         let request = self.policy_request(&signer.identity.caller, action, &denied.arn, &signer.owner, &context);
-        let is_explicit = signer.identity.permissions.deny(&request, stored.as_deref());
+        let is_explicit = signer.identity.permissions.deny(&request, stored);
         self.record(action, is_explicit.then_some(denied), || None)
     }
 
@@ -335,10 +249,16 @@ impl Call<'_> {
         self.signer().is_ok_and(|signer| signer.is_none_or(|signer| matches!(signer.kind, CredentialKind::Service)))
     }
 
-    /// Returns whether a function or a service sent the request, so that the count of hops in its trace header can be
-    /// trusted. Any other client could forge a count that keeps its writes from invoking functions.
-    pub fn may_report_hops(&self) -> bool {
-        self.may_be_session() || self.head.extensions.get::<SentByService>().is_some()
+    /// Returns the request's trace header.
+    pub fn trace(&self) -> Option<&str> {
+        self.head.headers.get(TRACE_HEADER)?.to_str().ok()
+    }
+
+    /// Returns the chain of requests that led to this one. Only a function or a service may report one, because any
+    /// other client could keep its writes from invoking functions.
+    pub fn lineage(&self) -> Lineage {
+        let is_trusted = || self.may_be_session() || self.head.extensions.get::<SentByService>().is_some();
+        self.trace().map(Lineage::of_trace).filter(|_| is_trusted()).unwrap_or_default()
     }
 
     /// Fetches the leader's catalog and returns it. Later decisions use the caller's permissions in that catalog. Call
@@ -374,7 +294,7 @@ impl Call<'_> {
     fn evaluate(
         &self,
         action: Action<'_>,
-        resource: &impl Resource,
+        resource: &dyn Resource,
         context: &dyn Context,
     ) -> Result<Option<Denied>, Error> {
         let signer = self.signer()?;
@@ -385,11 +305,11 @@ impl Call<'_> {
         if *is_root && (stored.is_none() || resource.exempts_root(action)) {
             return Ok(None);
         }
-        let policy = stored.map(|stored| self.gateway.policies.get(stored)).transpose()?;
+        let policy = stored.map(ResourcePolicy::parsed);
         let arn = resource.arn(owner);
         let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: action.service == "iam" };
         let request = self.policy_request(&identity.caller, action, &arn, owner, &context);
-        let Err(denial) = decisions.decide(&request, &identity.permissions, policy.as_deref()) else { return Ok(None) };
+        let Err(denial) = decisions.decide(&request, &identity.permissions, policy) else { return Ok(None) };
         let message = denial_message(denial, &identity.permissions, &request);
         Ok(Some(Denied { arn, message }))
     }

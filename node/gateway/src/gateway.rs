@@ -3,7 +3,6 @@
 use crate::{
     admission::Budget,
     authentication::Authenticator,
-    authorization::PolicyCache,
     browsers::{BrowserPolicy, Verdict, forbid_rendering},
     metrics::Metrics,
     probes::Probes,
@@ -21,7 +20,7 @@ use stator_audit::Audit;
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{CatalogRefusal, Change, Outcome};
 use stator_cluster::{ChangeError, Deadline, Tables};
-use stator_environment::Environment;
+use stator_environment::{Environment, FairPool};
 use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -51,7 +50,6 @@ pub struct Gateway {
     pub ids: RequestIds,
     pub(crate) services: Services,
     pub probes: Probes,
-    pub(crate) policies: PolicyCache,
     browsers: BrowserPolicy,
     pub(crate) unauthenticated: Arc<UnauthenticatedConnections>,
     pub(crate) requests: Arc<Budget>,
@@ -62,7 +60,7 @@ pub struct Gateway {
     /// Held by the one request that may exceed the `bodies` budget. The mutex is fair, so requests get it in order of
     /// arrival.
     pub(crate) overdraft: tokio::sync::Mutex<()>,
-    pub(crate) waiters: Arc<Budget>,
+    pub(crate) waiters: FairPool,
     pub replies: Arc<ReplyPool>,
     pub slow_readers: Arc<SlowReaders>,
     pub(crate) has_warned_about_region: AtomicBool,
@@ -82,7 +80,6 @@ impl Gateway {
         let (clock, sessions) = (environment.clock.clone(), services.sessions.clone());
         Arc::new(Gateway {
             authenticator: Authenticator::new(settings.authentication, tables.clone(), clock, sessions),
-            policies: PolicyCache::default(),
             browsers: BrowserPolicy::new(&settings),
             ids: RequestIds::new(&*environment.random),
             unauthenticated: UnauthenticatedConnections::new(&settings, metrics.connections.clone()),
@@ -90,7 +87,7 @@ impl Gateway {
             unsigned_requests: Budget::new(UNSIGNED_REQUESTS_MAX),
             bodies: Budget::new(settings.bodies_bytes_max),
             overdraft: tokio::sync::Mutex::new(()),
-            waiters: Budget::new(settings.waiters_max),
+            waiters: FairPool::new(settings.waiters_max),
             slow_readers: SlowReaders::new(replies.clone(), settings.body_timeout, metrics.slow_readers.clone()),
             has_warned_about_region: AtomicBool::new(false),
             replies,

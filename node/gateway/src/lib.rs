@@ -45,7 +45,7 @@ mod unauthenticated;
 
 pub use audit::{Allowlist, Category, parameter_name};
 pub use authentication::{OpenSession, Session};
-pub use authorization::{ANY_RESOURCE, Peer, Resource};
+pub use authorization::{ANY_RESOURCE, Peer};
 pub use body::BODY_BYTES_MAX;
 pub use error::GatewayError;
 pub use gateway::{Gateway, GatewayDeps};
@@ -65,6 +65,7 @@ pub use role_client::{RoleClient, RoleRequest};
 pub use serve::Port;
 pub use service::{ErrorReply, Handler, Service, Services, is_form, is_json, is_query, signed_service, target};
 pub use settings::{Authentication, Settings};
+pub use stator_iam::{Resource, Tagged};
 pub use stator_policy::{Action, Context, EVERY_VALUE, Keys, find_tag};
 pub use tls::{Tls, TlsSettings, provider};
 

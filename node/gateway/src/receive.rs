@@ -1,7 +1,7 @@
 //! Receives a request for any service: reads its body within limits and authenticates the caller.
 
 use crate::{
-    admission::{Permit, Reservation, shed},
+    admission::{Counted, Permit, Reservation, shed},
     authentication::{Claim, Sender},
     body::{BODY_BYTES_MAX, BodyError, BodyReader, BodyTimeout, REFUSED_BYTES_MAX, RequestBody},
     gateway::{CloseConnection, Gateway},
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http::{HeaderMap, header, request};
 use hyper::body::{Body, Incoming};
 use stator_aws::Error;
+use stator_environment::Holder;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 
@@ -230,9 +231,9 @@ impl Gateway {
         Permit::acquire(&self.requests, &self.metrics.requests_in_flight)
     }
 
-    /// Counts a request as a long poll, or returns `None` if too many are waiting already.
-    pub fn long_poll_permit(&self) -> Option<Permit> {
-        Permit::acquire(&self.waiters, &self.metrics.waiters)
+    /// Counts a request as a long poll of `resource`, or returns `None` if that has used up its share.
+    pub fn long_poll_permit(&self, resource: Holder) -> Option<impl Send + use<>> {
+        Some((self.waiters.try_take(resource, 1)?, Counted::new(&self.metrics.waiters)))
     }
 }
 

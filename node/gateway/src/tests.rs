@@ -57,7 +57,7 @@ impl Bell {
     fn new(prefix: &'static str) -> Arc<Bell> {
         let statement = json!({ "Effect": "Deny", "Principal": "*", "Action": "bell:Melt", "Resource": "*" });
         let document = json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string().into();
-        Arc::new(Bell { prefix, policy: ResourcePolicy { document, revision: 1 }, executed: AtomicUsize::new(0) })
+        Arc::new(Bell { prefix, policy: ResourcePolicy::with_revision(document, 1), executed: AtomicUsize::new(0) })
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use stator_catalog::{CatalogRefusal, Change, MappingId, StartingPosition};
 use stator_cluster::{Deadline, Node};
 use stator_environment::{BoxFuture, Buckets};
-use stator_item::NodeId;
+use stator_item::{Lineage, NodeId};
 use stator_lambda_model::state::{LambdaCatalog, MappingChange, MappingSettings};
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_messaging::Messaging;
@@ -59,7 +59,7 @@ pub type DeliveryLog = BTreeMap<String, Vec<Delivery>>;
 #[derive(Clone, Debug)]
 pub struct Call {
     pub at: Duration,
-    pub hops: u8,
+    pub lineage: Lineage,
     pub event: Value,
 }
 
@@ -106,9 +106,9 @@ impl Functions {
         Functions { service: invocations::service(world.clone(), node, buckets), world }
     }
 
-    fn choose_outcome(&self, function: &str, event: &Value, hops: u8) -> CallOutcome {
+    fn choose_outcome(&self, function: &str, event: &Value, lineage: Lineage) -> CallOutcome {
         if let Some((_, outcome)) = OUTCOMES_BY_SUFFIX.into_iter().find(|(name, _)| function.ends_with(name)) {
-            self.world.record_call(function, Call { at: self.world.now(), hops, event: event.clone() });
+            self.world.record_call(function, Call { at: self.world.now(), lineage, event: event.clone() });
             return outcome;
         }
         self.world.with_rng(|rng| match rng.below(100) {
@@ -122,9 +122,9 @@ impl Functions {
         })
     }
 
-    async fn call(&self, function: &str, payload: &Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
+    async fn call(&self, function: &str, payload: &Bytes, lineage: Lineage) -> Result<InvokeOutcome, InvokeError> {
         let event: Value = serde_json::from_slice(payload).unwrap_or_default();
-        let outcome = self.choose_outcome(function, &event, hops);
+        let outcome = self.choose_outcome(function, &event, lineage);
         match outcome {
             CallOutcome::Throttled => return Err(InvokeError::Throttled),
             CallOutcome::Unavailable => return Err(InvokeError::Unavailable("injected fault".to_owned())),
@@ -188,12 +188,12 @@ impl Invoker for Functions {
         &'a self,
         function: &'a str,
         payload: Bytes,
-        hops: u8,
+        lineage: Lineage,
         _: Deadline,
     ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>> {
         Box::pin(async move {
             self.world.trace_event(|| format!("{function} is called with {} bytes", payload.len()));
-            let outcome = self.call(function, &payload, hops).await;
+            let outcome = self.call(function, &payload, lineage).await;
             self.world.trace_event(|| format!("{function}: {outcome:?}"));
             outcome
         })

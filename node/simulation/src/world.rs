@@ -138,6 +138,7 @@ impl World {
             clock: clock as Arc<dyn Clock>,
             random: Arc::new(NodeRandom(Mutex::new(Rng::new(seed)))),
             tasks: Arc::new(NodeTasks::new(incarnation.clone())),
+            discards: Default::default(),
             budget: Arc::default(),
         };
         (incarnation, environment)

@@ -9,7 +9,7 @@ use serde::{
     de::{Error as _, IgnoredAny},
 };
 use serde_json::{Deserializer, Error, Result};
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 /// Fails to compile if any crate enables `raw_value`, because the name `RawValue` is then ambiguous.
 #[allow(dead_code, unused_imports, reason = "the module only checks a name")]
@@ -128,9 +128,25 @@ impl<'a> Cursor<'a> {
     }
 }
 
+/// Escapes U+FFFE and U+FFFF, the two characters that JSON allows and SQS refuses. Other text is returned unchanged.
+pub fn escape_noncharacters(text: &str) -> Cow<'_, str> {
+    if text.contains(['\u{fffe}', '\u{ffff}']) && check(text).is_ok() {
+        return text.replace('\u{fffe}', r"\ufffe").replace('\u{ffff}', r"\uffff").into();
+    }
+    text.into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn escaping_noncharacters_keeps_the_json_value_and_other_text() {
+        let value = serde_json::json!(["\u{ffff}", "\\\u{fffe}"]);
+        let escaped = escape_noncharacters(&value.to_string()).into_owned();
+        assert!(escaped.is_ascii() && serde_json::from_str::<serde_json::Value>(&escaped).unwrap() == value);
+        assert_eq!(escape_noncharacters("\u{ffff}"), "\u{ffff}");
+    }
     use proptest::prelude::*;
 
     #[test]

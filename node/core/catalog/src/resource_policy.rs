@@ -3,7 +3,12 @@
 use crate::StreamLabel;
 use serde::{Deserialize, Serialize};
 use stator_item::TableId;
-use std::{collections::BTreeMap, sync::Arc};
+use stator_policy::{Kind, Policy};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 /// Maximum total size of all resource policies in bytes, because every node has a copy of the catalog.
 pub const RESOURCE_POLICIES_BYTES_MAX: usize = 16 << 20;
@@ -15,6 +20,26 @@ pub struct ResourcePolicy {
     pub document: Arc<str>,
     /// The policy's `RevisionId`, which is unique in the cluster.
     pub revision: u64,
+    #[serde(skip)]
+    parsed: Parsed,
+}
+
+/// The policy of a document, once a decision has needed it. Copies of the catalog share it.
+#[derive(Clone, Default)]
+struct Parsed(Arc<OnceLock<Policy>>);
+
+impl PartialEq for Parsed {
+    fn eq(&self, _: &Parsed) -> bool {
+        true
+    }
+}
+
+impl Eq for Parsed {}
+
+impl fmt::Debug for Parsed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 impl ResourcePolicy {
@@ -27,7 +52,19 @@ impl ResourcePolicy {
     /// Policy revisions are timestamps, as in AWS.
     pub(crate) fn after(last_revision: &mut u64, document: Arc<str>, at: &crate::Stamp) -> ResourcePolicy {
         *last_revision = at.now_ms.max(*last_revision + 1);
-        ResourcePolicy { document, revision: *last_revision }
+        ResourcePolicy::with_revision(document, *last_revision)
+    }
+
+    /// Returns a policy with the given revision.
+    pub fn with_revision(document: Arc<str>, revision: u64) -> ResourcePolicy {
+        ResourcePolicy { document, revision, parsed: Parsed::default() }
+    }
+
+    /// Returns the parsed document. One that only a newer release can parse denies everything.
+    pub fn parsed(&self) -> &Policy {
+        self.parsed
+            .0
+            .get_or_init(|| Policy::parse(&self.document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all()))
     }
 }
 

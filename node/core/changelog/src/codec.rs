@@ -6,11 +6,11 @@
 //! Decoding an encoded record returns the same record. Invalid bytes return an error and never cause a panic.
 
 use crate::{
-    record::{ChangeKind, ChangeRecord, ChangedBy, FUNCTION_TAG},
+    record::{ChangeKind, ChangeRecord, ChangedBy},
     sequence::SequenceNumber,
 };
 use bytes::Bytes;
-use stator_item::Timestamp;
+use stator_item::{Lineage, Timestamp};
 
 /// The format version of the change records that this release writes.
 pub const RECORD_VERSION: u8 = 4;
@@ -40,6 +40,11 @@ pub fn encode_record(record: &ChangeRecord) -> Vec<u8> {
     out.extend_from_slice(&[RECORD_VERSION, kind_tag(record.kind), writer_tag(record.by), record.origin]);
     out.extend_from_slice(&record.timestamp.to_bytes());
     out.extend_from_slice(&record.created_ms.to_be_bytes());
+    if let ChangedBy::Function(lineage) = record.by {
+        let lineage = lineage.to_bytes();
+        out.push(lineage.len() as u8);
+        out.extend_from_slice(&lineage);
+    }
     out.push(if old.is_some() { OLD_IMAGE } else { 0 } | if new.is_some() { NEW_IMAGE } else { 0 });
     if let (Some(old), Some(_)) = (old, new) {
         let old_bytes =
@@ -61,6 +66,7 @@ pub fn decode_record(sequence: SequenceNumber, stored: &[u8]) -> Result<ChangeRe
     let (head, rest) = stored.split_first_chunk::<PREFIX_BYTES>().ok_or(TRUNCATED)?;
     let [_, kind, by, origin, timestamp @ ..] = *head;
     let (created_ms, rest) = rest.split_first_chunk::<8>().ok_or(TRUNCATED)?;
+    let (by, rest) = read_writer(by, rest).ok_or(RecordError::Damaged("its writer is invalid"))?;
     let (&present, images) = rest.split_first().ok_or(TRUNCATED)?;
     let (old_image, new_image) = match present {
         0 => return Err(RecordError::Damaged("it has neither an old nor a new image")),
@@ -84,7 +90,7 @@ pub fn decode_record(sequence: SequenceNumber, stored: &[u8]) -> Result<ChangeRe
     Ok(ChangeRecord {
         sequence,
         kind,
-        by: writer_from_tag(by).ok_or(RecordError::Damaged("its writer tag is unknown"))?,
+        by,
         timestamp: Timestamp::from_bytes(timestamp),
         created_ms: u64::from_be_bytes(*created_ms),
         origin,
@@ -119,16 +125,21 @@ fn writer_tag(by: ChangedBy) -> u8 {
     match by {
         ChangedBy::Client => 0,
         ChangedBy::TimeToLive => 1,
-        ChangedBy::Function { hops } => hops.clamp(1, u8::MAX - FUNCTION_TAG) + FUNCTION_TAG,
+        ChangedBy::Function(_) => 2,
     }
 }
 
-fn writer_from_tag(tag: u8) -> Option<ChangedBy> {
+/// Returns the writer with this tag, and the bytes after its lineage.
+fn read_writer(tag: u8, bytes: &[u8]) -> Option<(ChangedBy, &[u8])> {
     match tag {
-        0 => Some(ChangedBy::Client),
-        1 => Some(ChangedBy::TimeToLive),
-        FUNCTION_TAG => None,
-        tag => Some(ChangedBy::Function { hops: tag - FUNCTION_TAG }),
+        0 => Some((ChangedBy::Client, bytes)),
+        1 => Some((ChangedBy::TimeToLive, bytes)),
+        2 => {
+            let (length, rest) = bytes.split_first()?;
+            let (lineage, rest) = rest.split_at_checked(usize::from(*length))?;
+            Some((ChangedBy::Function(Lineage::from_bytes(lineage)?), rest))
+        }
+        _ => None,
     }
 }
 
@@ -143,7 +154,7 @@ mod tests {
             kind: ChangeKind::between(old.as_ref(), new.as_ref()).unwrap_or(ChangeKind::Remove),
             by: match origin {
                 1 => ChangedBy::TimeToLive,
-                hops => ChangedBy::from_hops(hops),
+                visits => (0..visits).fold(Lineage::NONE, |all, index| all.visit(&(index % 9).to_string())).into(),
             },
             timestamp: Timestamp { wall_ms: 1_700_000_000_000, counter: 3, node: 9 },
             created_ms: 1_700_000_000_123,

@@ -12,6 +12,6 @@ pub mod sequence;
 pub mod shard;
 
 pub use codec::{RecordError, decode_record, encode_record};
-pub use record::{ChangeKind, ChangeRecord, ChangedBy, HOPS_MAX};
+pub use record::{ChangeKind, ChangeRecord, ChangedBy};
 pub use sequence::{SequenceNumber, SequenceNumberError};
 pub use shard::{Lineage, LineageError, Shard, ShardClose, ShardId, ShardIdError, ShardRange, StreamSegment};

@@ -3,7 +3,7 @@
 use crate::sequence::SequenceNumber;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_item::Timestamp;
+use stator_item::{Lineage, Timestamp};
 
 /// The kind of change to an item: `eventName` in the Streams API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,38 +27,20 @@ pub enum ChangedBy {
     Client,
     /// The item was deleted because its time to live (TTL) expired.
     TimeToLive,
-    /// A Lambda function. `hops` (at least 1) is the length of the chain of function invocations that led to the write,
-    /// where each invocation was caused by the previous one.
-    Function {
-        /// The number of Lambda invocations that triggered one another and led to this write.
-        hops: u8,
-    },
+    /// A function or a workflow, with the chain of requests that led to the write.
+    Function(Lineage),
 }
 
-/// `ChangedBy::Function` is encoded as this offset plus the number of chained Lambda invocations (hops). The sum must
-/// fit in one byte.
-pub(crate) const FUNCTION_TAG: u8 = 2;
-
-/// Maximum length of a chain of functions that trigger each other through their writes. A longer chain is stopped as a
-/// recursive loop. AWS's limit is about 16.
-pub const HOPS_MAX: u8 = 16;
+impl From<Lineage> for ChangedBy {
+    fn from(lineage: Lineage) -> ChangedBy {
+        if lineage == Lineage::NONE { ChangedBy::Client } else { ChangedBy::Function(lineage) }
+    }
+}
 
 impl ChangedBy {
-    /// Returns the originator of a write that `hops` successive Lambda invocations led to. Zero hops means a client.
-    pub fn from_hops(hops: u8) -> ChangedBy {
-        match hops {
-            0 => ChangedBy::Client,
-            // Clamp the number of successive Lambda invocations, because it is encoded in one byte.
-            hops => ChangedBy::Function { hops: hops.min(u8::MAX - FUNCTION_TAG) },
-        }
-    }
-
-    /// Returns the number of chained function invocations that led to the change, or 0 if no function made it.
-    pub fn hops(self) -> u8 {
-        match self {
-            ChangedBy::Function { hops } => hops,
-            ChangedBy::Client | ChangedBy::TimeToLive => 0,
-        }
+    /// Returns the chain of requests that led to the change.
+    pub fn lineage(self) -> Lineage {
+        if let ChangedBy::Function(lineage) = self { lineage } else { Lineage::NONE }
     }
 }
 

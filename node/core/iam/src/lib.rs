@@ -14,6 +14,7 @@ pub mod managed;
 pub mod quotas;
 mod refusal;
 pub mod replication;
+mod resource;
 mod service_role;
 pub mod session;
 mod state;
@@ -31,6 +32,7 @@ pub use entity::{
 };
 pub use identity::{Identity, credential, denial_message};
 pub use refusal::IamRefusal;
+pub use resource::{Resource, Tagged, WithTags, owner_of};
 pub use service_role::ServiceRole;
 pub use state::{Iam, Relation};
 pub use stored_caller::{StoredCaller, StoredCredential};

@@ -2,12 +2,12 @@
 //! decides each step with that caller's current permissions.
 
 use crate::{
-    Identity, denial_message,
+    Identity, Resource, WithTags, denial_message, owner_of,
     session::{ParentKey, Session},
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::Catalog;
-use stator_policy::{Action, Context, Policy, Request, decide};
+use stator_policy::{Action, Request, decide};
 use std::net::IpAddr;
 
 /// A caller and its connection. It holds no secret.
@@ -69,14 +69,15 @@ impl StoredCaller {
         &self,
         catalog: &Catalog,
         actions: &[Action<'_>],
-        (resource, policy): (&str, Option<&Policy>),
-        keys: &dyn Context,
+        resource: &dyn Resource,
         now_ms: u64,
     ) -> Result<(), String> {
         let Identity { caller, permissions } =
             &self.credential.identity(catalog).ok_or("The credentials that started the task have been revoked")?;
         let region = catalog.identity().map_or("", |identity| identity.region.as_str());
         let (is_secure, source) = (self.is_secure, self.source);
+        let keys = &WithTags { context: &(), resource, catalog, is_iam_resource: false };
+        let (resource, policy) = (&resource.arn(&owner_of(catalog)), resource.policy(catalog).map(|it| it.parsed()));
         actions.iter().try_for_each(|&action| {
             let request = Request { caller, action, resource, now_ms, is_secure, source, region, context: keys };
             decide(&request, permissions, policy).map_err(|denial| denial_message(denial, permissions, &request))

@@ -1,9 +1,12 @@
 //! The writes that an entity accepts, and their replies.
 
-use crate::records::{delivery_bytes, row_bytes};
+use crate::{
+    Header,
+    records::{delivery_bytes, row_bytes},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_item::Token;
+use stator_item::{Lineage, Token};
 
 /// Identifies an entity. Only a [`Commit`] can create it again in the day after its deletion.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -120,6 +123,18 @@ pub enum Write {
 }
 
 impl Write {
+    /// Returns the priority that a commit names, or that of an append's least urgent message.
+    pub fn priority(&self) -> Priority {
+        let is_from_client = |message: &NewMessage| message.origin.as_ref().is_none_or(Origin::is_short_lived);
+        match self {
+            Write::Commit(commit) => commit.priority,
+            Write::Append(append) if append.messages.iter().any(|one| one.deliveries.is_empty()) => Priority::Retained,
+            Write::Append(append) if append.messages.iter().any(is_from_client) => Priority::Client,
+            Write::Append(_) => Priority::Forwarded,
+            _ => Priority::Exempt,
+        }
+    }
+
     /// Returns the size of the new messages and state, or 0 if the write adds none.
     pub fn added_bytes(&self) -> u64 {
         let of_messages = |messages: &[NewMessage]| messages.iter().map(NewMessage::bytes).sum::<u64>();
@@ -151,8 +166,8 @@ pub struct Append {
 pub struct NewMessage {
     /// The payload, in the service's encoding. It is stored once for all deliveries.
     pub body: Bytes,
-    /// The number of services that the message has passed, for the detection of loops.
-    pub hops: u8,
+    /// The chain of requests that led to the message.
+    pub lineage: Lineage,
     /// If set, the message is dropped when one with this id was stored in the last five minutes.
     pub deduplication_id: Option<Bytes>,
     /// Set if another entity or a table pushes the message, which must then be stored exactly once.
@@ -258,6 +273,8 @@ pub enum Action {
     Delete,
     /// Sets a new due time, to retry the delivery or to extend the claim.
     Reschedule(DueTime),
+    /// Like `Reschedule`, but keeps a later due time, such as one that the receiver has set to back off.
+    Extend(DueTime),
     /// Like `Reschedule`, but also replaces the delivery's target, in which a service can count its failures.
     Retry(DueTime, Bytes),
     /// Replaces the delivery with a pushed one for this target. The target is also its group.
@@ -287,9 +304,35 @@ pub struct Commit {
     pub messages: Vec<NewMessage>,
     /// Whether to delete the entity, like [`Write::Delete`].
     pub delete: bool,
-    /// Whether the nodes' quota does not apply. Use it only for small state of a bounded number of entities, such as
-    /// the position of a reader, which must go on reading while the nodes are full.
-    pub is_exempt_from_quota: bool,
+    /// How much of the nodes' quota the commit may use.
+    pub priority: Priority,
+}
+
+/// How much of the nodes' quota a write may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Priority {
+    /// Eight tenths, for data that stays until it expires, and would stop all queues for that long.
+    Retained,
+    /// Nine tenths, for new work.
+    #[default]
+    Client,
+    /// All of it, for stored work that moves on. That is the only way in which a topic's space is freed.
+    Forwarded,
+    /// The quota does not apply. Use it only for small state of a bounded number of entities, such as the position of a
+    /// reader, which must go on reading while the nodes are full.
+    Exempt,
+}
+
+impl Priority {
+    /// Returns the size of a node's messages at which writes with this priority are refused.
+    pub fn limit(self, quota_bytes: u64) -> u64 {
+        match self {
+            Priority::Retained => quota_bytes - 2 * (quota_bytes / 10),
+            Priority::Client => quota_bytes - quota_bytes / 10,
+            Priority::Forwarded => quota_bytes,
+            Priority::Exempt => u64::MAX,
+        }
+    }
 }
 
 /// The arguments of [`Write::Trim`].
@@ -298,6 +341,8 @@ pub struct Trim {
     pub(crate) deliveries: Vec<DeliveryId>,
     pub(crate) records: Vec<u64>,
     pub(crate) states: Vec<Bytes>,
+    /// Markers of a deleted entity.
+    pub(crate) markers: Vec<MarkerId>,
     /// No other pulled delivery or record has a lower number.
     pub(crate) next_number: u64,
     /// No other pulled delivery or record was created earlier.
@@ -306,7 +351,12 @@ pub struct Trim {
 
 impl Trim {
     pub(crate) fn rows(&self) -> usize {
-        self.deliveries.len() + self.records.len() + self.states.len()
+        self.deliveries.len() + self.records.len() + self.states.len() + self.markers.len()
+    }
+
+    /// Returns the number of deliveries that the trim removes because of their age.
+    pub fn expired(&self, header: &Header) -> usize {
+        self.deliveries.iter().filter(|id| header.deleted_ms.is_none() && id.number >= header.purged_below).count()
     }
 }
 

@@ -122,7 +122,7 @@ struct Entity<'a> {
     header: Header,
     /// The stored and the current value of each group that the write has read.
     groups: BTreeMap<(Mode, Bytes), (Group, Group)>,
-    /// The size of the markers that the write has added.
+    /// The size of the markers that the write has added, minus that of those it has removed.
     marker_bytes: i64,
     rows: BufferedRows<'a>,
 }

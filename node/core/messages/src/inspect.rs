@@ -67,12 +67,15 @@ impl Reader<'_> {
             return Ok(Stats::default());
         }
         let mut hidden = self.sample((entity, header), mode, now_ms.saturating_add(1)..=u64::MAX, SAMPLE_MAX)?;
-        let due = self.sample((entity, header), mode, times_ms, if hidden.is_complete { 1 } else { SAMPLE_MAX })?;
+        // The first due delivery is the oldest, unless one that was claimed before is due again behind it.
+        let claimed = hidden.deliveries.iter().filter(|(_, delivery)| delivery.attempts > 0).count() as u64;
+        let needs_first_only = hidden.is_complete && (mode == Mode::Push || claimed >= counts.claimed);
+        let due = self.sample((entity, header), mode, times_ms, if needs_first_only { 1 } else { SAMPLE_MAX })?;
         let oldest = hidden.deliveries.iter().chain(&due.deliveries).min_by_key(|(id, _)| id.number).cloned();
         // The rest of a hidden group's deliveries may be waiting for their turn instead of their time.
         let has_groups = hidden.deliveries.iter().any(|(_, delivery)| delivery.group.is_some());
         hidden.deliveries.retain(|(_, delivery)| delivery.attempts > 0 || delivery.due_ms > now_ms);
-        let mut in_flight = hidden.deliveries.iter().filter(|(_, delivery)| delivery.attempts > 0).count() as u64;
+        let mut in_flight = claimed;
         let mut delayed = hidden.deliveries.len() as u64 - in_flight;
         if !hidden.is_complete {
             let not_due = total.saturating_sub(due.deliveries.len() as u64);

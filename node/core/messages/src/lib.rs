@@ -17,6 +17,7 @@ mod keys;
 mod log;
 mod read;
 mod records;
+pub mod retry;
 #[cfg(test)]
 mod tests;
 

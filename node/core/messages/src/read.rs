@@ -3,7 +3,7 @@
 use crate::{
     BATCH_MAX, Delivery, DeliveryId, DueEntry, DueIndex, DueSubject, EntityId, Header, KeySpace, MarkerId, Message,
     Mode, State, Trim, WRITE_BYTES_MAX, Write,
-    records::{Marker, decode, marker_bytes},
+    records::{Marker, decode, marker_bytes, row_bytes},
 };
 use bytes::Bytes;
 use stator_format::Record;
@@ -53,6 +53,12 @@ impl Reader<'_> {
     /// Returns a state row.
     pub fn state(self, entity: EntityId, name: &[u8]) -> Result<Option<State>, ReadError> {
         self.get(&self.space.of(entity).state(name))
+    }
+
+    /// Returns the size that the existing state rows with these names count for.
+    pub fn state_bytes(self, entity: EntityId, names: &[Bytes]) -> Result<u64, ReadError> {
+        let size = |name: &Bytes| Ok(self.state(entity, name)?.map_or(0, |row| row_bytes(name.len() + row.0.len())));
+        names.iter().map(size).sum()
     }
 
     /// Returns the highest [sequence number](crate::Origin::sequence) that the entity has received from a sender.
@@ -174,8 +180,8 @@ impl Reader<'_> {
         let Some(header) = self.header(entity)? else { return Ok(None) };
         let keys = self.space.of(entity);
         let (next_number, next_created_ms) = (header.next_number, header.created_ms);
-        let (deliveries, records, states) = (Vec::new(), Vec::new(), Vec::new());
-        let mut trim = Trim { deliveries, records, states, next_number, next_created_ms };
+        let (deliveries, records, states, markers) = Default::default();
+        let mut trim = Trim { deliveries, records, states, markers, next_number, next_created_ms };
         let modes = if header.deleted_ms.is_some() { &[Mode::Pull, Mode::Push][..] } else { &[Mode::Pull] };
         for &mode in modes {
             let first = header.trimmed_below[mode as usize].to_be_bytes();
@@ -215,6 +221,14 @@ impl Reader<'_> {
                 }
                 bytes += row.len() as u64;
                 trim.states.push(Bytes::copy_from_slice(name));
+                Ok(ControlFlow::Continue(()))
+            })?;
+            // The markers of deduplication ids expire within minutes anyway.
+            self.scan_prefix(&keys.marker(&MarkerId::Sender(Bytes::new())), &[], |name, _| {
+                if trim.rows() >= BATCH_MAX {
+                    return Ok(ControlFlow::Break(()));
+                }
+                trim.markers.push(MarkerId::Sender(Bytes::copy_from_slice(name)));
                 Ok(ControlFlow::Continue(()))
             })?;
         }

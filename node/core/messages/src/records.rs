@@ -4,6 +4,7 @@ use crate::{DeliveryId, MarkerId, Mode, Settings};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::{Record, first_version};
+use stator_item::Lineage;
 use stator_rows::ReadError;
 
 /// The estimated size of a row's key and fixed fields. Counting it bounds the number of empty messages.
@@ -154,8 +155,8 @@ impl Header {
 pub struct Message {
     /// The time at which the message was stored.
     pub created_ms: u64,
-    /// The number of services that the message has passed.
-    pub hops: u8,
+    /// The chain of requests that led to the message.
+    pub lineage: Lineage,
     /// The payload, in the service's encoding.
     pub body: Bytes,
 }

@@ -14,7 +14,7 @@ mod queues;
 
 use crate::*;
 use bytes::Bytes;
-use stator_item::{Bounds, TableId, Token};
+use stator_item::{Bounds, Lineage, TableId, Token};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRow, ReadRows, Visit};
 use std::collections::BTreeMap;
 
@@ -183,7 +183,13 @@ fn delivery(mode: Mode, group: Option<&'static str>, delay_ms: u64) -> NewDelive
 }
 
 fn message_to(body: impl Into<Bytes>, deliveries: impl Into<Vec<NewDelivery>>) -> NewMessage {
-    NewMessage { body: body.into(), hops: 0, deduplication_id: None, origin: None, deliveries: deliveries.into() }
+    NewMessage {
+        body: body.into(),
+        lineage: Lineage::NONE,
+        deduplication_id: None,
+        origin: None,
+        deliveries: deliveries.into(),
+    }
 }
 
 /// Returns a message of a standard queue.

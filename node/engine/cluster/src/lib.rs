@@ -24,6 +24,7 @@ pub mod history;
 mod host;
 mod impairments;
 mod intents;
+mod lease;
 mod leftovers;
 mod majority;
 mod members;
@@ -55,6 +56,7 @@ pub use catalog::{ReplicaReport, Report, erasure, stored_catalog};
 pub use decommission::decommission;
 pub use error::{ChangeError, ClusterError};
 pub use impairments::{Impairment, Impairments};
+pub use lease::CatalogLease;
 pub use majority::NoMajority;
 pub use node::{Node, NodeDeps, newest_reported_revision, peer_silence};
 pub use partition_client::{

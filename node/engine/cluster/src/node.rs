@@ -104,6 +104,7 @@ impl Node {
         let (failure, regions) = (deps.failure, deps.regions);
         let clock = ClusterClock::new(environment.clock);
         let environment = Environment { clock: clock.clone(), ..environment };
+        registry.register_collector(Box::new(environment.discards.clone()));
         let metrics = Arc::new(Metrics::new(registry));
         let groups =
             Groups::new(deps.consensus_settings, node, environment.clone(), network.clone(), log.clone(), registry);

@@ -11,7 +11,9 @@ mod backoff_tests;
 pub mod budget;
 pub mod child_process;
 pub mod clock;
+pub mod discards;
 pub mod disk;
+pub mod fair_pool;
 pub mod files;
 pub mod in_flight;
 pub mod metrics;
@@ -27,10 +29,12 @@ pub use age::AgeClock;
 pub use agreed_time::agreed_ms;
 pub use budget::{BackgroundBudget, Priority};
 pub use clock::{Clock, SystemClock};
+pub use discards::Discards;
 pub use disk::{
     Direction, DiskError, DoneCallback, Family, KeyRange, MaxReadTier, RaftLog, ReplicaLogState, Rows, RowsView,
     SortedFiles, WRITES_STOPPED, WriteBatch,
 };
+pub use fair_pool::{FairPool, Holder, Share};
 pub use files::{DamagedFile, Files, RowFiles, StoredFile};
 pub use in_flight::InFlight;
 pub use metrics::Register;
@@ -47,14 +51,15 @@ use std::{sync::Arc, time::Duration};
 /// The boxed future that the object-safe traits of this crate return.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A node's clock, random source, task spawner and budget for background I/O. The disk and the network have separate
-/// interfaces.
+/// A node's clock, random source, task spawner, budget for background I/O and count of discards. The disk and the
+/// network have separate interfaces.
 #[derive(Clone)]
 pub struct Environment {
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
     pub tasks: Arc<dyn Tasks>,
     pub budget: Arc<BackgroundBudget>,
+    pub discards: Discards,
 }
 
 impl Environment {
@@ -65,6 +70,7 @@ impl Environment {
             clock: Arc::new(SystemClock),
             random: Arc::new(SystemRandom),
             tasks: Arc::new(TokioTasks),
+            discards: Default::default(),
             budget: Arc::default(),
         }
     }

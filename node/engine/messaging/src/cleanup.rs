@@ -51,17 +51,30 @@ async fn remove(dispatcher: &Dispatcher, rows: &ReplicaMessages, entries: Vec<Du
         } else if let (Some(header), Some(trim)) =
             rows.read(move |reader| Ok((reader.header(entity)?, reader.plan_trim(entity, age_ms)?))).await?
         {
-            if header.deleted_ms.is_none()
-                && let Some(settings) = defined_settings(dispatcher, entity).await?
-                && settings.version > header.settings.version
-            {
+            let defined = if header.deleted_ms.is_none() { defined_settings(dispatcher, entity).await? } else { None };
+            let newer = defined.filter(|settings| settings.version > header.settings.version);
+            let is_current = newer.is_none();
+            if let Some(settings) = newer {
                 write(entity, Write::Configure(settings)).await?;
             }
+            // Newer settings may have raised the retention, in which case the trim removes less.
+            let expired = if is_current { trim.expired(&header) } else { 0 };
             write(entity, Write::Trim(trim)).await?;
+            report_expired(dispatcher, entity, expired);
         }
     }
     for (entity, markers) in markers {
         write(entity, Write::ExpireMarkers(markers)).await?;
     }
     Ok(())
+}
+
+/// Counts the messages that nobody has received within their retention, unless their resource is deleted.
+fn report_expired(Dispatcher { messages, handlers, .. }: &Dispatcher, entity: EntityId, count: usize) {
+    if let Some(handler) = handlers.get(&entity.kind()).filter(|_| count > 0)
+        && let Some(definition) = handler.service.definition(&messages.tables.catalog(), entity)
+    {
+        let source = (handler.service.kind().name, &*definition.name);
+        messages.environment.discard(source, "expired", count as u64, &"their retention period has ended");
+    }
 }

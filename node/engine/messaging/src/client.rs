@@ -3,19 +3,23 @@
 use crate::receive::Waiters;
 use bytes::Bytes;
 use stator_catalog::SystemTable;
-use stator_cluster::{ChangeError, Consistency, Deadline, PartitionClient, Tables, known_system_table, system_table};
+use stator_cluster::{
+    CatalogLease, ChangeError, Consistency, Deadline, PartitionClient, Tables, known_system_table, system_table,
+};
 use stator_commands::{
     Ask,
     messages::{EntityPage, EntityState, InspectEntity, Inspection, ListEntities, ReadEntity, WriteEntity},
 };
-use stator_environment::{AgeClock, Backoff, Environment};
+use stator_environment::{AgeClock, Backoff, Environment, FairPool, Holder};
 use stator_messages::{Append, Appended, Commit, EntityId, Mode, Refusal, Reply, Settings, Settlement, Write};
 use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
-use tokio::sync::Semaphore;
 
 /// The delays before a write to an overloaded partition is retried.
 const OVERLOAD_BACKOFF: Backoff = Backoff::from_millis(20, 500);
+
+/// The most expensive jobs at a time. They are few, because the blocking pool also reads the disk.
+const THREADS: usize = 2;
 
 /// The reason why a command for an entity failed.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
@@ -48,19 +52,22 @@ pub struct Messages {
     pub tables: Arc<dyn Tables>,
     /// The node's clock and random source.
     pub environment: Environment,
-    /// The one permit for [`offload`](Messages::offload).
-    pub offload_permit: Arc<Semaphore>,
+    /// The node's lease on its catalog.
+    pub lease: Arc<CatalogLease>,
+    /// The threads for [`offload`](Messages::offload).
+    pub threads: FairPool,
     partition_client: Arc<dyn PartitionClient>,
     age: Arc<AgeClock>,
     pub(crate) waiters: Arc<Waiters>,
 }
 
 impl Messages {
-    /// Creates a client. Its clones share the long polls for each entity, and the permit for expensive jobs.
+    /// Creates a client. Its clones share the long polls for each entity, and the threads for expensive jobs.
     pub fn new(partition_client: Arc<dyn PartitionClient>, tables: Arc<dyn Tables>, environment: Environment) -> Self {
         let age = Arc::new(AgeClock::new(environment.clock.clone()));
-        let offload_permit = Arc::new(Semaphore::new(1));
-        Messages { tables, environment, offload_permit, partition_client, age, waiters: Arc::default() }
+        let (lease, threads) =
+            (Arc::new(CatalogLease::new(tables.clone(), environment.clone())), FairPool::new(THREADS));
+        Messages { tables, environment, lease, threads, partition_client, age, waiters: Arc::default() }
     }
 
     /// Returns the deadline that is `time` from now.
@@ -73,22 +80,16 @@ impl Messages {
         self.age.now_ms()
     }
 
-    /// Runs an expensive job, such as matching many filters, outside the async workers that serve all other requests.
-    /// Jobs run one at a time, because the blocking pool also reads the disk. Returns `None` if the job cannot start
-    /// before the deadline, or the node is stopping.
+    /// Runs an expensive job of a resource, such as matching many filters, outside the async workers that serve all
+    /// other requests. Returns `None` if the job cannot start before the deadline, or the node is stopping.
     pub async fn offload<T: Send + 'static>(
         &self,
+        resource: Holder,
         by: Deadline,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let time_left = by.0.checked_sub(self.environment.clock.elapsed())?;
-        let permit = self.environment.timeout(time_left, self.offload_permit.clone().acquire_owned()).await?.ok()?;
-        // The job holds the permit, because it keeps running if its caller is dropped.
-        let with_permit = move || {
-            let _permit = permit;
-            job()
-        };
-        self.environment.blocking(with_permit).await
+        self.threads.run(&self.environment, (resource, time_left), job).await
     }
 
     /// Stores messages, and returns the result for each.

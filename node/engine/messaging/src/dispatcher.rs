@@ -3,25 +3,18 @@
 //! The tasks belong to the node and send their commands through the router. So a planned change of the leader neither
 //! interrupts nor repeats a push.
 
-use crate::{
-    EntityHandler, Messages, Targets, cleanup,
-    metrics::Metrics,
-    push,
-    slots::{BatchId, Slots},
-    status::Statuses,
-    sweep,
-};
+use crate::{EntityHandler, Messages, Targets, cleanup, metrics::Metrics, push, status::Statuses, sweep};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::{Catalog, SystemTable};
 use stator_commands::Refusal;
-use stator_environment::InFlight;
+use stator_environment::{FairPool, Holder, InFlight, Share};
 use stator_item::{TableId, Token};
 use stator_jobs::{Consumer, PartitionLeader};
-use stator_messages::{DueEntry, DueIndex, EntityId};
+use stator_messages::{Candidate, DueEntry, DueIndex, EntityId};
 use stator_replica::{DueIndexes, ReplicaMessages};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -36,11 +29,18 @@ const RESCAN_INTERVAL: Duration = Duration::from_millis(250);
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The most cleanups that a node runs at a time.
 const CLEANUPS_MAX: usize = 2;
+/// A resource without a running batch may start one until this multiple of a kind's concurrency is running, because
+/// seven slow resources can fill 64 slots.
+const OVERCOMMIT: usize = 4;
+
+/// Identifies a batch.
+type BatchId = (EntityId, Candidate);
 
 /// The handler of one kind of entity, and its running batches.
 pub(crate) struct Handler {
     pub service: Arc<dyn EntityHandler>,
-    slots: Mutex<Slots>,
+    slots: FairPool,
+    running: Mutex<BTreeSet<BatchId>>,
 }
 
 pub(crate) struct Dispatcher {
@@ -71,7 +71,8 @@ impl Dispatcher {
         registry: &mut Registry,
     ) -> Arc<Dispatcher> {
         let with_slots = |service: Arc<dyn EntityHandler>| Handler {
-            slots: Mutex::new(Slots::new(service.kind().concurrency)),
+            slots: FairPool::with_limit(service.kind().concurrency, service.kind().concurrency * OVERCOMMIT),
+            running: Mutex::default(),
             service,
         };
         let metrics = Arc::new(Metrics::new(registry));
@@ -133,7 +134,7 @@ impl Dispatcher {
 
     fn has_room(&self, entity: EntityId) -> bool {
         let handler = self.handlers.get(&entity.kind());
-        handler.is_some_and(|handler| handler.slots.lock().has_room(handler.service.concurrency_key(entity)))
+        handler.is_some_and(|handler| handler.slots.has_room(Holder::of(&handler.service.resource_of(entity))))
     }
 
     /// Starts a task for each entry that gets a slot. Returns the first entity if none of them has room left.
@@ -144,9 +145,11 @@ impl Dispatcher {
             let Some((handler, candidate)) = self.handlers.get(&entity.kind()).zip(subject.into_candidate()) else {
                 continue;
             };
-            let (key, batch) = (handler.service.concurrency_key(entity), (entity, candidate));
-            if handler.slots.lock().take(key, &batch) {
-                let slot = Slot { dispatcher: self.clone(), key, batch };
+            let (resource, batch) = (Holder::of(&handler.service.resource_of(entity)), (entity, candidate));
+            if let Some(share) = handler.slots.try_take(resource, 1)
+                && handler.running.lock().insert(batch.clone())
+            {
+                let slot = Slot { dispatcher: self.clone(), share: Some(share), batch };
                 let task = push::run(slot, handler.service.clone(), due_ms, claims.clone());
                 self.messages.environment.tasks.spawn("push", Box::pin(task));
             }
@@ -179,14 +182,15 @@ impl Dispatcher {
 pub(crate) struct Slot {
     pub dispatcher: Arc<Dispatcher>,
     pub batch: BatchId,
-    key: u128,
+    share: Option<Share>,
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
         if let Some(handler) = self.dispatcher.handlers.get(&self.batch.0.kind()) {
-            handler.slots.lock().release(self.key, &self.batch);
+            handler.running.lock().remove(&self.batch);
         }
+        self.share = None;
         self.dispatcher.progress.send_replace(());
     }
 }

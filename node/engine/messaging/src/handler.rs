@@ -23,8 +23,8 @@ pub struct Kind {
     /// Whether the catalog defines the entities, each of which then needs a token of its own. See
     /// [`EntityHandler::definition`].
     pub is_in_catalog: bool,
-    /// The number of batches that a node pushes at a time. One [key](EntityHandler::concurrency_key) gets at most half
-    /// of them. A key without a running batch gets one even at the limit, up to four times the limit in total.
+    /// The number of batches that a node pushes at a time. One [resource](EntityHandler::resource_of) gets at most half
+    /// of them. One without a running batch gets one even at the limit, up to four times the limit in total.
     pub concurrency: usize,
     /// The most deliveries of one group in a batch. A delivery without a group is a batch of its own.
     pub batch_count_max: u32,
@@ -54,8 +54,9 @@ pub trait EntityHandler: Send + Sync + 'static {
         None
     }
 
-    /// Returns the key by which entities share the kind's [concurrency](Kind::concurrency).
-    fn concurrency_key(&self, entity: EntityId) -> u128 {
+    /// Returns a key that is equal for the entities of one resource, such as the shards of a stream. They have one
+    /// share of the kind's [concurrency](Kind::concurrency) and of the nodes' quota.
+    fn resource_of(&self, entity: EntityId) -> u128 {
         entity.id
     }
 

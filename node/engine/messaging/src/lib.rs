@@ -13,6 +13,7 @@
 mod backlog;
 mod cleanup;
 mod client;
+mod delivery;
 mod dispatcher;
 mod handler;
 mod log;
@@ -20,7 +21,6 @@ mod metrics;
 mod push;
 mod quota;
 mod receive;
-mod slots;
 mod status;
 mod sweep;
 mod target;
@@ -29,10 +29,12 @@ mod tests;
 
 pub use backlog::Backlog;
 pub use client::{Messages, MessagesError};
+pub use delivery::{Route, SEND_TIMEOUT};
 pub use handler::{Batch, Definition, EntityHandler, Kind, RETRY_DELAY_MAX, SENDER_AGE_MAX_MS, retry_delay};
 pub use receive::ReceiveOptions;
 pub use target::{
-    Attribute, Envelope, Repeatable, SendError, SendResults, Sender, Target, Targets, send_results, stop_after_refusals,
+    AnyTarget, Attribute, Envelope, Found, Repeatable, SendError, SendResults, Sender, StoreResult, Target, Targets,
+    send_results, stop_after_refusals, stored,
 };
 
 use dispatcher::Dispatcher;
@@ -70,13 +72,14 @@ pub struct Messaging {
 
 impl Messaging {
     /// Returns an empty list of handlers and targets for the node of `jobs`.
-    pub fn new(jobs: &Jobs, settings: &Settings) -> Messaging {
+    pub fn new(jobs: &Jobs, settings: &Settings, registry: &mut Registry) -> Messaging {
         let node = &jobs.node;
+        let messages = Messages::new(node.partition_client(), node.clone(), node.environment().clone());
         Messaging {
-            messages: Messages::new(node.partition_client(), node.clone(), node.environment().clone()),
             settings: settings.clone(),
             handlers: BTreeMap::new(),
-            targets: Arc::new(Targets::new(settings.policies_are_enforced)),
+            targets: Arc::new(Targets::new(messages.clone(), settings, registry)),
+            messages,
         }
     }
 
@@ -90,7 +93,7 @@ impl Messaging {
     }
 
     /// Adds the target for the ARNs of a service, such as `sqs`.
-    pub fn add_target(&mut self, service: &'static str, target: Arc<dyn Target>) {
+    pub fn add_target(&mut self, service: &'static str, target: Arc<dyn AnyTarget>) {
         self.targets.add(service, target);
     }
 
@@ -104,7 +107,7 @@ impl Messaging {
     pub fn start(self, jobs: &mut Jobs, registry: &mut Registry) {
         let quota_bytes = self.settings.quota_bytes;
         let dispatcher = Dispatcher::new(self.messages, self.handlers, self.targets, registry);
-        jobs.node.run("message quota", quota::run(jobs.node.clone(), quota_bytes, dispatcher.metrics.clone()));
+        jobs.node.run("message quota", quota::run(jobs.node.clone(), quota_bytes, dispatcher.clone()));
         jobs.monitor(dispatcher.statuses.clone());
         jobs.run_consumer(dispatcher);
     }

@@ -1,23 +1,103 @@
-//! Measures the messages on each node, so that leaders refuse new ones once a node of their partition is at its quota.
+//! Measures the messages on each node, so that leaders refuse new ones once a node of their partition is at its quota,
+//! or their resource has its share of it.
 //!
 //! A leader counts its own writes between two measurements. So a node can exceed the quota only by the writes that its
 //! other partitions accept in that time.
 
-use crate::metrics::Metrics;
+use crate::{dispatcher::Dispatcher, metrics::Metrics};
 use futures::future::join_all;
 use stator_catalog::{PartitionDescription, SystemTable};
 use stator_cluster::{Consistency, Node};
-use stator_commands::items::Count;
-use stator_item::{NodeId, PartitionId};
+use stator_commands::{Refusal, items::Count};
+use stator_item::{NodeId, PartitionId, TableId};
+use stator_messages::{EntityId, Reader};
 use stator_mutants::Mutant;
 use stator_partition::{messages::stored_bytes, resize};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use stator_replica::{Replica, ResourceSizes};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Other nodes are asked only in every tenth round.
 const REMOTE_ROUNDS: u64 = 10;
 
-pub(crate) async fn run(node: Arc<Node>, quota_bytes: u64, metrics: Arc<Metrics>) {
+/// The resources are measured once this part of the quota is in use. None can reach its share before.
+const MEASURED_FROM_DIVISOR: u64 = 4;
+/// The pause after a measurement of the resources, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 10;
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The most entities that one read visits.
+const PAGE_ENTITIES: usize = 1_024;
+
+pub(crate) async fn run(node: Arc<Node>, quota_bytes: u64, dispatcher: Arc<Dispatcher>) {
+    let handlers =
+        BTreeMap::from_iter(dispatcher.handlers.iter().map(|(kind, it)| (*kind, Arc::downgrade(&it.service))));
+    let kinds = Vec::from_iter(handlers.keys().copied());
+    let resources = ResourceSizes::new(move |entity| {
+        handlers.get(&entity.kind()).and_then(Weak::upgrade).map_or(entity.id, |handler| handler.resource_of(entity))
+    });
+    tokio::select! {
+        biased;
+        () = measure_nodes(&node, quota_bytes, &resources, &dispatcher.metrics) => {}
+        () = measure_resources(&node, &kinds, &resources, &dispatcher.metrics) => {}
+    }
+}
+
+/// Sums the sizes of each resource's entities in this node's replicas, while the quota is scarce. Never returns.
+async fn measure_resources(node: &Node, kinds: &[u8], resources: &Arc<ResourceSizes>, metrics: &Metrics) {
+    let (environment, mut changes) = (node.environment(), node.catalog_changes());
+    loop {
+        let Some(table) = node.catalog().system_table(SystemTable::MESSAGES).map(|table| table.id) else {
+            drop(changes.changed().await);
+            environment.sleep(INTERVAL).await;
+            continue;
+        };
+        let (began, mut sizes) = (environment.clock.elapsed(), Some(BTreeMap::new()));
+        if metrics.stored_bytes.get() as u64 >= metrics.quota_bytes.get() as u64 / MEASURED_FROM_DIVISOR {
+            for partition in serving_partitions(node, table) {
+                if let Some(replica) = node.locator().replica(partition.id)
+                    && let Some(so_far) = sizes.take()
+                {
+                    sizes = add_sizes(&replica, kinds, resources, so_far).await.ok();
+                }
+            }
+        }
+        if let Some(sizes) = sizes {
+            metrics.largest_resource_bytes.set(sizes.values().max().map_or(0, |bytes| *bytes as i64));
+            *resources.bytes.lock() = sizes;
+        }
+        environment.sleep(((environment.clock.elapsed() - began) * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX)).await;
+    }
+}
+
+async fn add_sizes(
+    replica: &Replica,
+    kinds: &[u8],
+    resources: &Arc<ResourceSizes>,
+    mut sizes: BTreeMap<(u8, u128), u64>,
+) -> Result<BTreeMap<(u8, u128), u64>, Refusal> {
+    let (first, last) = replica.description().span.tokens().into_inner();
+    let mut next = Some(EntityId { token: first, id: 0 });
+    while let Some(from) = next {
+        let (kinds, resources) = (kinds.to_vec(), resources.clone());
+        let read_page = move |reader: Reader<'_>| {
+            let mut next = reader.first_entity(&kinds, from, last)?;
+            for _ in 0..PAGE_ENTITIES {
+                let Some((entity, header)) = next else { break };
+                *sizes.entry(resources.key(entity)).or_default() += header.counts.bytes;
+                next = reader.next_entity(&kinds, entity, last)?;
+            }
+            Ok((sizes, next.map(|(entity, _)| entity)))
+        };
+        (sizes, next) = replica.messages().read(read_page).await?;
+    }
+    Ok(sizes)
+}
+
+async fn measure_nodes(node: &Node, quota_bytes: u64, resources: &Arc<ResourceSizes>, metrics: &Metrics) {
     metrics.quota_bytes.set(i64::try_from(quota_bytes).unwrap_or(i64::MAX));
     let (mut changes, mut sizes) = (node.catalog_changes(), BTreeMap::<PartitionId, u64>::new());
     for round in 0_u64.. {
@@ -29,11 +109,8 @@ pub(crate) async fn run(node: Arc<Node>, quota_bytes: u64, metrics: Arc<Metrics>
             }
             continue;
         };
-        let mut partitions: Vec<_> =
-            catalog.routing().partitions(table.id).flat_map(|routed| serving(&node, routed)).collect();
-        // Both sources of a merge have the same successor.
-        partitions.dedup_by_key(|partition| partition.id);
-        let measured = partitions.iter().map(|partition| size(&node, partition, round.is_multiple_of(REMOTE_ROUNDS)));
+        let partitions = serving_partitions(node, table.id);
+        let measured = partitions.iter().map(|partition| size(node, partition, round.is_multiple_of(REMOTE_ROUNDS)));
         sizes.extend(join_all(measured).await.into_iter().flatten());
         sizes.retain(|id, _| partitions.iter().any(|partition| partition.id == *id));
         let mut used = BTreeMap::<NodeId, u64>::new();
@@ -45,7 +122,7 @@ pub(crate) async fn run(node: Arc<Node>, quota_bytes: u64, metrics: Arc<Metrics>
         for partition in &partitions {
             let Some(replica) = node.locator().replica(partition.id) else { continue };
             let used_max = partition.members.iter().filter_map(|member| used.get(&member.node)).max();
-            replica.messages().set_usage(used_max.copied().unwrap_or(0), quota_bytes);
+            replica.messages().set_usage(used_max.copied().unwrap_or(0), quota_bytes, resources.clone());
             // A timer needs a leader although no client asks for one, and a quiescent leader can disappear unnoticed.
             let leadership = replica.leadership();
             let is_due = leadership.leader.is_none() || !leadership.leads && round.is_multiple_of(REMOTE_ROUNDS);
@@ -55,6 +132,13 @@ pub(crate) async fn run(node: Arc<Node>, quota_bytes: u64, metrics: Arc<Metrics>
         }
         node.environment().sleep(INTERVAL).await;
     }
+}
+
+fn serving_partitions(node: &Node, table: TableId) -> Vec<Arc<PartitionDescription>> {
+    let mut all = Vec::from_iter(node.catalog().routing().partitions(table).flat_map(|routed| serving(node, routed)));
+    // Both sources of a merge have the same successor.
+    all.dedup_by_key(|partition| partition.id);
+    all
 }
 
 /// Returns a partition's successors once they are open on this node, and otherwise the partition. Successors accept

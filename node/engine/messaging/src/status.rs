@@ -7,11 +7,10 @@ use stator_cluster::{
     Node,
     progress::{PendingWork, WorkId, WorkKind},
 };
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, fair_pool::leaves_room};
 use stator_item::PartitionId;
 use stator_jobs::WorkSource;
-use stator_messages::{EntityId, Stats};
-use stator_replica::QUOTA_RESERVE_DIVISOR;
+use stator_messages::{EntityId, Priority, Stats};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The state of an entity at its last sweep.
@@ -64,12 +63,13 @@ impl Statuses {
         PartitionStatuses(self, partition)
     }
 
-    /// Returns unfinished work while the node's messages are above the limit for clients.
+    /// Returns unfinished work while the quota refuses the messages of clients for the largest resource.
     fn full_quota(&self, node: &Node) -> Option<PendingWork> {
         let (used, quota) = (self.metrics.stored_bytes.get() as u64, self.metrics.quota_bytes.get() as u64);
         let name = || format!("freeing space for messages on node {}", node.id());
-        (used > 0 && used >= quota - quota / QUOTA_RESERVE_DIVISOR)
-            .then(|| PendingWork::new(WorkId::new(WorkKind::MessageQuota, 0), name()))
+        (used > 0
+            && !leaves_room(self.metrics.largest_resource_bytes.get() as u64, used, Priority::Client.limit(quota)))
+        .then(|| PendingWork::new(WorkId::new(WorkKind::MessageQuota, 0), name()))
     }
 
     fn publish(&self, state: &mut State) {

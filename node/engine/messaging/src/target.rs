@@ -1,15 +1,20 @@
 //! The interface through which one service sends messages to the resources of another, by their ARNs.
 
-use crate::MessagesError;
+use crate::{Messages, MessagesError, Settings, metrics::DeliveryMetrics};
 use bytes::Bytes;
 use parking_lot::RwLock;
+use prometheus_client::registry::Registry;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_iam::{Identity, ServiceRole};
-use stator_messages::{Appended, Origin};
-use stator_policy::{Action, Caller, Context, Keys, Permissions, Policy};
+use stator_iam::{Identity, Resource, ServiceRole};
+use stator_item::Lineage;
+use stator_messages::{Appended, Origin, Refusal};
+use stator_policy::{Action, Caller, Context, Keys, Permissions};
 use std::{collections::BTreeMap, sync::Arc};
+
+/// How often a send is attempted while the target's settings keep changing.
+const SEND_ATTEMPTS_MAX: usize = 4;
 
 /// A message on its way to a target. The target ignores the fields that it has no use for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -26,8 +31,10 @@ pub struct Envelope {
     pub deduplication_id: Option<String>,
     /// The `X-Amzn-Trace-Id` header of the request that caused the message.
     pub trace_id: Option<String>,
-    /// The number of function calls and deliveries that led to the message, for the detection of loops.
-    pub hops: u8,
+    /// The chain of requests that led to the message.
+    pub lineage: Lineage,
+    /// Whether this is the last place for a message. A queue then accepts it whatever its size.
+    pub is_dead_letter: bool,
     /// Set if the target must store the message exactly once. See [`Batch::origin`](crate::Batch::origin).
     pub origin: Option<Origin>,
 }
@@ -39,6 +46,13 @@ pub struct Attribute {
     pub data_type: String,
     /// The bytes of a binary value, or the UTF-8 of any other.
     pub value: Bytes,
+}
+
+impl Attribute {
+    /// Returns an attribute of the type `String` with its name.
+    pub fn text((name, value): (&str, String)) -> (String, Attribute) {
+        (name.to_owned(), Attribute { data_type: "String".to_owned(), value: value.into() })
+    }
 }
 
 /// An extension of an HTTP request that a service passes to its own node's gateway. Clients cannot set it.
@@ -77,6 +91,13 @@ pub enum SendError {
     Unavailable(String),
 }
 
+impl SendError {
+    /// Returns the error for a send that needs the catalog's leader.
+    pub fn no_catalog() -> SendError {
+        SendError::Unavailable("the catalog's leader did not answer".to_owned())
+    }
+}
+
 impl From<MessagesError> for SendError {
     fn from(error: MessagesError) -> SendError {
         SendError::Unavailable(error.to_string())
@@ -99,7 +120,7 @@ pub fn send_results(appended: &[Appended]) -> SendResults {
 ///
 /// A later message must wait until the sender has settled those refusals. It would advance the sender's marker, so a
 /// refused message that is valid in a retry would be dropped as already received.
-pub fn stop_after_refusals<T>(checked: impl Iterator<Item = Result<T, String>>) -> Vec<Result<T, String>> {
+pub fn stop_after_refusals<T, E>(checked: impl Iterator<Item = Result<T, E>>) -> Vec<Result<T, E>> {
     let mut first = Vec::new();
     for result in checked {
         if result.is_ok() && matches!(first.last(), Some(Err(_))) {
@@ -110,20 +131,148 @@ pub fn stop_after_refusals<T>(checked: impl Iterator<Item = Result<T, String>>) 
     first
 }
 
-/// Accepts messages for the resources of one service.
+/// The results of [`Target::store`]. `None` means that nothing was stored, because the resource has changed or was
+/// deleted since the catalog that it is from.
+pub type StoreResult = Result<Option<SendResults>, SendError>;
+
+/// Converts the outcome of a target's append.
+pub fn stored(appended: Result<Vec<Appended>, MessagesError>) -> StoreResult {
+    match appended {
+        Err(MessagesError::Refused(Refusal::StaleSettings { .. } | Refusal::NoSuchEntity)) => Ok(None),
+        appended => Ok(Some(send_results(&appended?))),
+    }
+}
+
+/// The resource to which messages are sent.
+pub struct Found<'a, R> {
+    /// The resource.
+    pub resource: &'a R,
+    /// The catalog that it is from.
+    pub catalog: &'a Catalog,
+    /// Whether the catalog's leader sent that catalog after the send began. Otherwise it may lack acknowledged changes.
+    pub is_fresh: bool,
+}
+
+/// Validates and stores the messages for the resources of one service. [`Targets::send`] does the other steps.
 pub trait Target: Send + Sync + 'static {
-    /// Stores at most 100 messages durably and in order, for the resource with this ARN. Their bodies have at most
-    /// 3 MiB in total. It must call [`Sender::authorize`] first, and must refuse an ARN of another region or account.
-    ///
-    /// It may return results for only the first messages, but at least one, and must [stop after
-    /// refusals](stop_after_refusals). The caller settles those, and then sends the rest with the same origins.
+    /// The action for which a sender needs permission.
+    const ACTION: Action<'static>;
+    /// Whether the resource must come from a [leased](stator_cluster::CatalogLease) catalog, because
+    /// [`store`](Target::store) cannot tell that it is outdated.
+    const NEEDS_LEASE: bool = false;
+    /// A resource, such as a queue.
+    type Resource: Resource + Send + Sync;
+    /// A valid message.
+    type Message: Send;
+
+    /// Returns the resource with this ARN, which must be of the cluster's region and account.
+    fn find(&self, catalog: &Catalog, arn: &str) -> Option<Self::Resource>;
+
+    /// Returns the message for an envelope, or the reason why the resource can never accept it.
+    fn check(&self, resource: &Self::Resource, sender: &Sender, envelope: &Envelope) -> Result<Self::Message, String>;
+
+    /// Returns the condition keys with which a message is authorized.
+    fn keys(_message: &Self::Message) -> Keys {
+        Keys::default()
+    }
+
+    /// Stores the first messages durably and in order, and returns their results. There is at least one message.
+    fn store(
+        &self,
+        found: Found<'_, Self::Resource>,
+        messages: Vec<Self::Message>,
+        by: Deadline,
+    ) -> impl Future<Output = StoreResult> + Send;
+}
+
+/// A [`Target`] with its types erased.
+pub trait AnyTarget: Send + Sync + 'static {
+    /// Implements [`Targets::send`].
     fn send<'a>(
         &'a self,
+        client: &'a Messages,
         arn: &'a str,
         sender: &'a Sender,
         messages: Vec<Envelope>,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<SendResults, SendError>>;
+}
+
+impl<T: Target> AnyTarget for T {
+    fn send<'a>(
+        &'a self,
+        client: &'a Messages,
+        arn: &'a str,
+        sender: &'a Sender,
+        envelopes: Vec<Envelope>,
+        by: Deadline,
+    ) -> BoxFuture<'a, Result<SendResults, SendError>> {
+        Box::pin(async move {
+            for attempt in 0..SEND_ATTEMPTS_MAX {
+                let catalog = match attempt {
+                    0 if T::NEEDS_LEASE => client.lease.catalog(by).await,
+                    0 => Some(client.tables.catalog()),
+                    _ => client.tables.fresh(by).await,
+                };
+                let catalog = &*catalog.ok_or_else(SendError::no_catalog)?;
+                let (is_fresh, now_ms) = (attempt > 0, client.environment.clock.wall_ms());
+                let refreshed = is_fresh.then(|| sender.refreshed(catalog, now_ms));
+                let prepared = prepare(self, catalog, (arn, refreshed.as_ref().unwrap_or(sender)), &envelopes, now_ms);
+                // A refusal is final for the sender, so only the leader's catalog may cause one.
+                if !is_fresh && !prepared.as_ref().is_ok_and(|(_, all)| all.iter().all(Result::is_ok)) {
+                    continue;
+                }
+                let ((resource, checked), mut messages) = (prepared?, Vec::new());
+                let results = Vec::from_iter(checked.into_iter().map(|one| one.map(|valid| messages.push(valid))));
+                if messages.is_empty() {
+                    return Ok(results);
+                }
+                if let Some(stored) = self.store(Found { resource: &resource, catalog, is_fresh }, messages, by).await?
+                {
+                    return Ok(merge(results, stored));
+                }
+            }
+            Err(SendError::Unavailable("the target's settings keep changing".to_owned()))
+        })
+    }
+}
+
+type Checked<T> = Vec<Result<<T as Target>::Message, String>>;
+
+/// Finds a resource, and validates and authorizes the first envelopes. Fails if all of them are denied.
+fn prepare<T: Target>(
+    target: &T,
+    catalog: &Catalog,
+    (arn, sender): (&str, &Sender),
+    envelopes: &[Envelope],
+    now_ms: u64,
+) -> Result<(T::Resource, Checked<T>), SendError> {
+    let resource = target.find(catalog, arn).ok_or(SendError::NotFound)?;
+    let (mut last, mut denials) = (None::<(Keys, Result<(), SendError>)>, 0);
+    let checked = stop_after_refusals(envelopes.iter().map(|envelope| {
+        let message = target.check(&resource, sender, envelope)?;
+        let keys = T::keys(&message);
+        last.take_if(|(known, _)| known.entries() != keys.entries());
+        let (_, decision) = last.get_or_insert_with(|| {
+            let decision = sender.authorize(catalog, T::ACTION, &resource, &keys, now_ms);
+            (keys, decision)
+        });
+        denials += usize::from(decision.is_err());
+        decision.clone().map(|()| message).map_err(|denial| denial.to_string())
+    }));
+    match last {
+        Some((_, Err(denial))) if denials == envelopes.len() => Err(denial),
+        _ => Ok((resource, checked)),
+    }
+}
+
+/// Replaces each `Ok` of the first results with the next of `later`, and ends where those do.
+pub(crate) fn merge<E>(
+    first: Vec<Result<(), E>>,
+    later: impl IntoIterator<Item = Result<(), E>>,
+) -> Vec<Result<(), E>> {
+    let mut later = later.into_iter();
+    first.into_iter().map_while(|one| if one.is_ok() { later.next() } else { Some(one) }).collect()
 }
 
 /// The principal in whose name messages are sent.
@@ -187,39 +336,45 @@ impl Sender {
         Some(self.identity.as_ref().ok()?.as_ref()?.caller.user_id())
     }
 
-    /// Decides whether the sender may perform `action` on a resource, given as its ARN and its policy. `keys` are the
-    /// resource's condition keys, such as its tags.
+    /// Decides whether the sender may perform `action` on a resource. `keys` are the service's condition keys.
     pub fn authorize(
         &self,
         catalog: &Catalog,
         action: Action<'_>,
-        (arn, policy): (&str, Option<&Policy>),
+        resource: &dyn Resource,
         keys: &dyn Context,
         now_ms: u64,
     ) -> Result<(), SendError> {
         let Some(identity) = self.identity.as_ref().map_err(|reason| SendError::Denied(reason.clone()))? else {
             return Ok(());
         };
-        identity.authorize(catalog, action, arn, policy, &(&self.keys, keys), now_ms).map_err(SendError::Denied)
+        identity.authorize_on(catalog, action, resource, &(&self.keys, keys), now_ms).map_err(SendError::Denied)
     }
 }
 
 /// The targets of all services of a node.
 pub struct Targets {
-    by_service: RwLock<BTreeMap<&'static str, Arc<dyn Target>>>,
-    policies_are_enforced: bool,
+    pub(crate) messages: Messages,
+    pub(crate) metrics: DeliveryMetrics,
+    pub(crate) settings: Settings,
+    by_service: RwLock<BTreeMap<&'static str, Arc<dyn AnyTarget>>>,
 }
 
 impl Targets {
-    pub(crate) fn new(policies_are_enforced: bool) -> Targets {
-        Targets { by_service: RwLock::default(), policies_are_enforced }
+    pub(crate) fn new(messages: Messages, settings: &Settings, registry: &mut Registry) -> Targets {
+        let metrics = DeliveryMetrics::new(registry);
+        Targets { messages, metrics, settings: settings.clone(), by_service: RwLock::default() }
     }
 
-    pub(crate) fn add(&self, service: &'static str, target: Arc<dyn Target>) {
+    pub(crate) fn add(&self, service: &'static str, target: Arc<dyn AnyTarget>) {
         self.by_service.write().insert(service, target);
     }
 
-    /// Sends messages to the resource with this ARN, within the limits of [`Target::send`].
+    /// Stores at most 100 messages with at most 3 MiB of bodies durably and in order, in the resource with this ARN.
+    /// The catalog's leader has confirmed each refusal and each denial.
+    ///
+    /// It may return results for only the first messages, but at least one, and [stops after
+    /// refusals](stop_after_refusals). The caller settles those, and then sends the rest with the same origins.
     pub async fn send(
         &self,
         arn: &str,
@@ -229,7 +384,7 @@ impl Targets {
     ) -> Result<SendResults, SendError> {
         let target = arn.split(':').nth(2).and_then(|service| self.by_service.read().get(service).cloned());
         let trusted = Sender::trusted();
-        let sender = if self.policies_are_enforced { sender } else { &trusted };
-        target.ok_or(SendError::NotFound)?.send(arn, sender, messages, deadline).await
+        let sender = if self.settings.policies_are_enforced { sender } else { &trusted };
+        target.ok_or(SendError::NotFound)?.send(&self.messages, arn, sender, messages, deadline).await
     }
 }

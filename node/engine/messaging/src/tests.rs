@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use stator_catalog::{Catalog, SystemTable};
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_item::Token;
+use stator_item::{Lineage, Token};
 use stator_messages::{
     Action, Append, Appended, DueTime, EntityId, Mode, NewDelivery, NewMessage, Refusal, Settlement, Stored,
 };
@@ -119,7 +119,7 @@ fn run_with(count: u64, settings: Settings, test: impl AsyncFnOnce(&mut Cluster)
         let world = Arc::<World>::default();
         let shared = world.clone();
         let nodes = TestNodes::start(count, move |jobs, registry| {
-            let mut messaging = Messaging::new(jobs, &settings);
+            let mut messaging = Messaging::new(jobs, &settings, registry);
             let messages = messaging.messages.clone();
             messaging.add_handler(Arc::new(Toy { messages: messages.clone(), world: shared.clone() }));
             messaging.start(jobs, registry);
@@ -131,7 +131,13 @@ fn run_with(count: u64, settings: Settings, test: impl AsyncFnOnce(&mut Cluster)
 
 fn message(body: impl Into<Bytes>, mode: Mode, target: &'static str, group: Option<&'static str>) -> NewMessage {
     let delivery = NewDelivery { mode, target: target.into(), group: group.map(Bytes::from), due: DueTime::After(0) };
-    NewMessage { body: body.into(), hops: 0, deduplication_id: None, origin: None, deliveries: vec![delivery] }
+    NewMessage {
+        body: body.into(),
+        lineage: Lineage::NONE,
+        deduplication_id: None,
+        origin: None,
+        deliveries: vec![delivery],
+    }
 }
 
 fn pulled(body: impl Into<Bytes>) -> NewMessage {

@@ -49,7 +49,7 @@ pub use effects_memory::EffectsMemory;
 pub use expiry_pass::ExpiryPass;
 pub use ingestion::compact_removed;
 pub use load::{CountedLoad, HEAT_MAP_RANGES, LoadByToken};
-pub use messages::{DueIndexes, QUOTA_RESERVE_DIVISOR, ReplicaMessages, require_synchronized};
+pub use messages::{DueIndexes, ReplicaMessages, ResourceSizes, require_synchronized};
 pub use metering::{CapacityRequest, ConsumedHalfUnits, Meters, TableUsage, Throttling};
 pub use metrics::Metrics;
 pub use region_clocks::RegionClocks;

@@ -2,10 +2,13 @@
 //! the candidates of claims, and enforces the disk quota. All of this is in memory, and a new leader rebuilds it.
 
 mod bounds;
+mod quota;
 mod receive;
 mod reservations;
 mod scan;
 mod waiters;
+
+pub use quota::ResourceSizes;
 
 use crate::{Replica, request::Request, shared::Shared};
 use bounds::BoundsMap;
@@ -15,7 +18,7 @@ use stator_commands::{Command, Refusal, Reply, messages::InspectEntity};
 use stator_consensus::Leadership;
 use stator_environment::Clock;
 use stator_item::{TableId, Token};
-use stator_messages::{DueEntry, DueIndex, EntityId, KeySpace, Mode, NewMessage, Origin, Reader, Write};
+use stator_messages::{DueEntry, DueIndex, EntityId, KeySpace, Mode, Reader};
 use stator_partition::{Attempt, resize};
 use stator_rows::{FamilyKind, ReadError, RowChange, RowWrites};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -24,10 +27,6 @@ use waiters::Waiters;
 
 /// Timeout of a read for the node's own background work.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Clients may not use the last tenth of the quota. Messages that are already stored need it to move on to their
-/// receivers, which is the only way in which a topic's space is freed. Records may not use the last two tenths, because
-/// they stay until they expire, and would stop all queues for that long.
-pub const QUOTA_RESERVE_DIVISOR: u64 = 10;
 
 /// The state that a replica keeps for durable messages. It stays empty in the partitions of other tables.
 #[derive(Default)]
@@ -41,8 +40,7 @@ pub(crate) struct MessageState {
     log_readers: Waiters,
     /// Notified when pushed deliveries or cleanup work may be due earlier than before.
     work: Notify,
-    /// The largest size of the messages on any node of the partition, and the quota, once they are known.
-    usage: Mutex<Option<(u64, u64)>>,
+    quota: quota::Quota,
 }
 
 impl MessageState {
@@ -77,29 +75,6 @@ impl MessageState {
                 self.receivers.wake(entity.token);
             }
         }
-    }
-
-    /// Counts a write towards the quota until the next measurement, or returns `false` if it does not fit.
-    ///
-    /// Concurrent writes to several partitions can exceed the quota. A stored message may then still enter an empty
-    /// entity, up to twice the quota, because receivers could otherwise free no space.
-    fn admit(&self, write: &Write, is_entity_empty: bool) -> bool {
-        let mut usage = self.usage.lock();
-        let (Some((used, quota)), added @ 1..) = (usage.as_mut(), write.added_bytes()) else { return true };
-        let is_from_client = |message: &NewMessage| message.origin.as_ref().is_none_or(Origin::is_short_lived);
-        let reserves = match write {
-            Write::Commit(commit) if commit.is_exempt_from_quota => return true,
-            Write::Append(append) if append.messages.iter().any(|message| message.deliveries.is_empty()) => 2,
-            Write::Append(append) if append.messages.iter().any(is_from_client) => 1,
-            // Like a record, the state of such an entity stays until it expires.
-            Write::Commit(commit) if commit.create.as_ref().is_some_and(|new| new.retention_ms > 0) => 2,
-            Write::Commit(commit) if commit.settlements.is_empty() => 1,
-            _ => 0,
-        };
-        let fits = *used < *quota - reserves * (*quota / QUOTA_RESERVE_DIVISOR)
-            || reserves == 0 && is_entity_empty && *used < quota.saturating_mul(2);
-        *used += if fits { added } else { 0 };
-        fits
     }
 }
 
@@ -145,10 +120,8 @@ pub(crate) async fn submit(replica: &Replica, mut request: Request, leadership: 
             replica.read(request, leadership).await
         }
         // A retry is exempt, because a refusal would tell its sender that the earlier attempt had no effect.
-        Command::WriteEntity(command) if request.attempt == Attempt::First && !state.admit(&command.write, false) => {
-            let entity = command.entity;
-            let header = replica.messages().read(move |reader| reader.header(entity)).await?;
-            match state.admit(&command.write, header.is_none_or(|header| header.counts.bytes == 0)) {
+        Command::WriteEntity(command) if request.attempt == Attempt::First => {
+            match state.quota.admit(replica, command.entity, &command.write).await? {
                 true => replica.write(request, leadership).await,
                 false => Ok(Reply::EntityWritten(Err(stator_messages::Refusal::QuotaExceeded))),
             }
@@ -181,8 +154,8 @@ impl ReplicaMessages {
     }
 
     /// Sets the largest size of the messages on any node of the partition, and the quota. Both are in bytes.
-    pub fn set_usage(&self, used: u64, quota: u64) {
-        *self.0.due.messages.usage.lock() = Some((used, quota));
+    pub fn set_usage(&self, used: u64, quota: u64, sizes: Arc<ResourceSizes>) {
+        self.0.due.messages.quota.set(quota::Usage { used, quota, sizes });
     }
 
     /// Finds all due indexes, and follows their changes until the result is dropped. A leader calls it once per term.

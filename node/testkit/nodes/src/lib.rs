@@ -124,6 +124,7 @@ impl<S> TestNodes<S> {
                 clock: machine.clock.clone(),
                 random,
                 tasks: tasks.clone(),
+                discards: Default::default(),
                 budget: Arc::default(),
             },
             regions: Arc::new(NoRegions),

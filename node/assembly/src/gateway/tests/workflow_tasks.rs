@@ -5,6 +5,7 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use stator_cluster::Deadline;
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Probes};
+use stator_item::Lineage;
 use stator_messages::Origin;
 use stator_messaging::Messaging;
 use stator_step_functions_model::language::Resource;
@@ -27,9 +28,9 @@ async fn start(count: u64, request_timeout: Duration) -> TestNodes<Runner> {
     let last_id = Arc::new(AtomicU64::new(0));
     TestNodes::start(count, move |jobs, registry| {
         let settings = stator_messaging::Settings { policies_are_enforced: false, ..Default::default() };
-        let mut messaging = Messaging::new(jobs, &settings);
+        let mut messaging = Messaging::new(jobs, &settings, registry);
         stator_sqs_service::start_jobs(&mut messaging, registry);
-        stator_sns_service::start_jobs(jobs, &mut messaging, &Default::default(), registry);
+        stator_sns_service::start_jobs(jobs, &mut messaging, &Default::default());
         stator_eventbridge_service::start_jobs(jobs, &mut messaging, registry);
         stator_kinesis_service::shards::start_jobs(jobs, &mut messaging, registry);
         messaging.start(jobs, registry);
@@ -71,7 +72,7 @@ impl Runner {
             role_arn: "role",
             request_id: u128::from(sequence) << 16,
             origin: Origin { sender: "lane".into(), sequence, created_ms },
-            hops: 0,
+            lineage: Lineage::NONE,
             trace_id: None,
             deadline: Deadline(Duration::MAX),
         };

@@ -89,10 +89,11 @@ impl Entity<'_> {
         if new.deliveries.is_empty() {
             self.header.counts.records += 1;
             self.schedule_trim(cleanup_ms(self.header.record_expiry_ms(number, created_ms)));
-            self.rows.put(self.keys.record(number), &Message { created_ms, hops: new.hops, body: new.body.clone() });
+            self.rows
+                .put(self.keys.record(number), &Message { created_ms, lineage: new.lineage, body: new.body.clone() });
             return Ok(number);
         }
-        let message = Message { created_ms: self.now_ms, hops: new.hops, body: new.body.clone() };
+        let message = Message { created_ms: self.now_ms, lineage: new.lineage, body: new.body.clone() };
         self.rows.put(self.keys.message(number), &message);
         let is_shared = new.deliveries.len() > 1;
         if is_shared {

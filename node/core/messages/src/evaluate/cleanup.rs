@@ -4,7 +4,8 @@
 
 use super::{Entity, rows::BufferedRows, subtract};
 use crate::{
-    CLOCK_SKEW_MS, Candidate, DeliveryId, DueSubject, MarkerId, Message, Mode, Refusal, TOMBSTONE_MS, Trim, cleanup_ms,
+    BATCH_MAX, CLOCK_SKEW_MS, Candidate, DeliveryId, DueSubject, MarkerId, Message, Mode, Refusal, TOMBSTONE_MS, Trim,
+    cleanup_ms,
     keys::EntityKeys,
     records::{Marker, marker_bytes, row_bytes},
 };
@@ -63,8 +64,11 @@ impl Entity<'_> {
         }
         if self.header.deleted_ms.is_some() {
             trim.states.iter().try_for_each(|name| self.set_state(name, None))?;
+            self.marker_bytes -= expire_markers(self.keys, &trim.markers, u64::MAX, &mut self.rows)?.cast_signed();
         }
-        self.header.trim_due_ms = self.next_trim_ms(next);
+        // The header does not count markers, so a full trim may have left some.
+        let may_have_markers = self.header.deleted_ms.is_some() && trim.rows() >= BATCH_MAX;
+        self.header.trim_due_ms = if may_have_markers { Some(self.age_ms) } else { self.next_trim_ms(next) };
         Ok(())
     }
 

@@ -22,7 +22,7 @@ impl Entity<'_> {
         match action {
             Action::Delete => _ = self.remove(id, &delivery)?,
             Action::Redirect(target) => self.redirect(id, delivery, target)?,
-            Action::Reschedule(due) | Action::Retry(due, _) => {
+            Action::Reschedule(due) | Action::Extend(due) | Action::Retry(due, _) => {
                 // A later, smaller batch has taken over the group. Extending this claim would give it two receivers.
                 if let Some(name) = &delivery.group
                     && id.number > self.group(id.mode, name)?.batch_last
@@ -34,7 +34,8 @@ impl Entity<'_> {
                     let old = std::mem::replace(&mut delivery.target, target.clone());
                     subtract(&mut self.header.counts.bytes, old.len() as u64)?;
                 }
-                self.reschedule(id, delivery, due.resolve(self.now_ms))?;
+                let due_min_ms = if let Action::Extend(_) = action { self.rewound(delivery.due_ms) } else { 0 };
+                self.reschedule(id, delivery, due.resolve(self.now_ms).max(due_min_ms))?;
             }
         }
         Ok(true)

@@ -68,7 +68,7 @@ fn transaction_reports_whether_it_has_a_request_token() {
 
 #[test]
 fn change_record_shows_that_a_lambda_function_made_the_write() {
-    let by = ChangedBy::Function { hops: 2 };
+    let by = ChangedBy::Function(stator_item::Lineage::of_loop("f", 2));
     for line in ["put a=1 n=2", "update a=1 ADD n :1", "delete a=1"] {
         let (mut alone, mut within) = (command(line), write(line));
         alone.set_writer(by);

@@ -99,7 +99,7 @@ fn items_to_send(
         let version = version_of(own, record.timestamp);
         // Replicate only one fact about who made the write: the number of Lambda invocations that led to it. A local
         // TTL deletion therefore appears in other regions as an ordinary delete.
-        let by = ChangedBy::from_hops(record.by.hops());
+        let by = ChangedBy::from(record.by.lineage());
         let is_forwarded = is_orphaned(own, &state.parts.regions, version);
         // A retired partition has no items with which to compare a forwarded write. The sender asks the successors.
         if is_written_by(own, version) || is_forwarded && state.is_retired() {

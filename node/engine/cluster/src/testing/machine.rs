@@ -66,7 +66,8 @@ impl TestCluster {
         let (starts, clock) = (self.machines[&id].starts + 1, self.machines[&id].clock.clone());
         let contacts: Vec<_> = self.machines.keys().filter(|other| **other != id).copied().map(NodeId).collect();
         let (random, tasks) = (SeededRandom::new(id), Arc::<TestTasks>::default());
-        let environment = Environment { clock: clock.clone(), random, tasks, budget: Arc::default() };
+        let environment =
+            Environment { clock: clock.clone(), random, tasks, discards: Default::default(), budget: Arc::default() };
         let network = self.network.connect(NodeId(id), Some(environment.tasks.clone()));
         let confirmed = rebuild::request(&environment, &*network, &contacts, self.info(id, starts)).await;
         self.kill(id);
@@ -84,7 +85,13 @@ impl TestCluster {
         let process = Arc::new(Process { tasks: tasks.clone(), node: Mutex::default() });
         (machine.starts, machine.process) = (start.start_counter, process.clone());
         let random = SeededRandom::new(id * 7_919 + start.start_counter);
-        let environment = Environment { clock: machine.clock.clone(), random, tasks, budget: Arc::default() };
+        let environment = Environment {
+            clock: machine.clock.clone(),
+            random,
+            tasks,
+            discards: Default::default(),
+            budget: Arc::default(),
+        };
         let (region, account_id, authority) = ("here".to_owned(), "0".repeat(12), Secret("a certificate".into()));
         let identity = ClusterIdentity { cluster_id: 1, region, account_id, authority };
         let deps = NodeDeps {

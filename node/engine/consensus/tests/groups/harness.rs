@@ -144,6 +144,7 @@ impl TestCluster {
             clock: self.clock.fork_with_speed(self.clock_percents.get(&id).copied().unwrap_or(100)),
             random: SeededRandom::new(self.seed * 7_919 + number),
             tasks: tasks.clone(),
+            discards: Default::default(),
             budget: Arc::default(),
         };
         let network = self.port(number);

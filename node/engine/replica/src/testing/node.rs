@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 fn seeded_environment(seed: u64) -> (Environment, Arc<TestClock>) {
     let clock = TestClock::starting_at(1_600_000_000_000, 1_000 * SECOND);
     let (random, tasks) = (SeededRandom::new(seed), TestTasks::with_blocking_delay(5 * MS));
-    (Environment { clock: clock.clone(), random, tasks, budget: Arc::default() }, clock)
+    (Environment { clock: clock.clone(), random, tasks, discards: Default::default(), budget: Arc::default() }, clock)
 }
 
 pub(crate) fn environment() -> Environment {

@@ -42,7 +42,6 @@ use stator_gateway::{
     target,
 };
 use stator_global_tables_service::Links;
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_transactions::Coordinator;
 use std::{borrow::Cow, sync::Arc};
 
@@ -107,7 +106,7 @@ impl Handler for DynamoDb {
         let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
         let mut handler = OperationHandler {
             body,
-            writer: ChangedBy::from_hops(invocation_hops(call)),
+            writer: call.lineage().into(),
             out: Vec::with_capacity(256),
             ..OperationHandler::new(self, operation, call, &mut request.table)
         };
@@ -155,14 +154,6 @@ impl Service for DynamoDb {
     fn metric_labels() -> Vec<&'static str> {
         Operation::ALL.iter().map(|operation| operation.name()).collect()
     }
-}
-
-/// Returns the number of Lambda invocations that led to the request, for detecting recursive loops. An SDK inside a
-/// function sends the number in the trace header. Returns 0 for other clients, which could forge a high number to keep
-/// their writes from invoking functions.
-fn invocation_hops(call: &Call<'_>) -> u8 {
-    let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
-    trace.map(lineage::hops).filter(|hops| *hops > 0 && call.may_report_hops()).unwrap_or(0)
 }
 
 /// The node's request front end (gateway) and its DynamoDB service, for executing requests that do not arrive over
@@ -225,7 +216,7 @@ impl<'a> OperationHandler<'a> {
             call,
             body: b"",
             deadline: call.gateway.request_deadline(),
-            writer: ChangedBy::from_hops(0),
+            writer: ChangedBy::Client,
             table,
             chunks: Vec::new(),
             out: Vec::new(),

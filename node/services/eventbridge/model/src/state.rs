@@ -6,8 +6,8 @@ mod tests;
 
 pub use change::{BusChange, BusRefusal, RuleChange};
 
-use crate::delivery::RetryPolicy;
 use serde::{Deserialize, Serialize};
+use stator_messages::retry::RetryPolicy;
 use std::{
     collections::BTreeMap,
     sync::{Arc, LazyLock},

@@ -2,14 +2,10 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_aws::arn::{Owner, hashed_uuid};
-use stator_catalog::Catalog;
-use stator_eventbridge_model::{
-    delivery::Failure,
-    state::{Bus, Rule},
-};
+use stator_aws::arn::hashed_uuid;
+use stator_eventbridge_model::state::{Bus, Rule};
 use stator_format::Record;
-use stator_messages::{DueTime, EntityId, Mode, NewDelivery, Settings};
+use stator_messages::{DueTime, EntityId, Mode, NewDelivery, Settings, retry::Failure};
 use stator_messaging::{Kind, RETRY_DELAY_MAX};
 
 pub(crate) const BUS: Kind = Kind {
@@ -46,9 +42,7 @@ pub(crate) fn bus_settings(bus: &Bus) -> Settings {
     Settings { version: bus.version, retention_ms: 0, bytes_max: BUS_BYTES_MAX, delay_max_ms, dead_letter: None }
 }
 
-pub(crate) fn owner(catalog: &Catalog) -> Owner {
-    catalog.identity().map_or_else(|| Owner::new("", ""), |cluster| Owner::new(&cluster.region, &cluster.account_id))
-}
+pub(crate) use stator_iam::owner_of as owner;
 
 /// The body of a message with an event.
 #[derive(Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use stator_aws::{
     Error, ErrorResponse, memory,
     model::{Input, ToJson},
 };
+use stator_environment::Holder;
 use stator_eventbridge_model::api::{
     Operation, event,
     generated::{SIGNING_NAME, TestEventPatternRequest, TestEventPatternResponse},
@@ -91,7 +92,10 @@ impl Handler for EventBridge {
                 call.authorize(action(operation), &ANY_RESOURCE)?;
                 let input = TestEventPatternRequest::parse(body)?;
                 memory.reserve(memory::of_json(input.event.as_bytes())).await?;
-                TestEventPatternResponse { result: Some(event::test_pattern(&input)?) }.to_json()
+                let (messages, test) = (&self.0.messages, move || event::test_pattern(&input));
+                let result =
+                    messages.offload(Holder::of("TestEventPattern"), call.gateway.request_deadline(), test).await;
+                TestEventPatternResponse { result: Some(result.ok_or_else(Error::unavailable)??) }.to_json()
             }
             Operation::CreateEventBus => request.create_bus(Input::parse(body)?).await?.to_json(),
             Operation::UpdateEventBus => request.update_bus(Input::parse(body)?).await?.to_json(),

@@ -26,7 +26,7 @@ use timers::{ScheduledRules, TimerController};
 /// Registers the handlers of buses and scheduled rules and the `events` target, and starts the controller of timers.
 pub fn start_jobs(jobs: &Jobs, messaging: &mut Messaging, registry: &mut Registry) {
     let messages = messaging.messages.clone();
-    let deliverer = Arc::new(Deliverer::new(messaging, registry));
+    let deliverer = Arc::new(Deliverer { messages: messages.clone(), metrics: metrics::Metrics::new(registry) });
     messaging.add_handler(deliverer.clone());
     messaging.add_handler(Arc::new(ScheduledRules(deliverer)));
     messaging.add_target("events", Arc::new(Router::new(messages.clone())));

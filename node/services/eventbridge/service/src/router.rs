@@ -5,27 +5,28 @@
 
 use crate::entities::{BUS, StoredEvent, bus_settings, deliveries, encode, entity, owner};
 use parking_lot::Mutex;
+use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
-use stator_environment::BoxFuture;
+use stator_environment::Holder;
 use stator_eventbridge_model::{
     api::{
-        event::{self, Entry, EntryError, MATCH_BUDGET},
+        event::{Entry, EntryError},
         names::bus_arn,
     },
     state::{Bus, BusRefusal, Buses},
 };
-use stator_gateway::{Action, Keys};
-use stator_lambda_model::trigger::{Filter, filter::Budget};
+use stator_gateway::{Action, Keys, Resource, find_tag};
+use stator_item::Lineage;
 use stator_messages::{Append, NewDelivery, NewMessage, Origin, Refusal, WRITE_BYTES_MAX};
-use stator_messaging::{Envelope, Messages, MessagesError, SendError, SendResults, Sender, Target, send_results};
+use stator_messaging::{
+    Envelope, Found, Messages, MessagesError, SendError, Sender, StoreResult, Target, send_results, stored,
+};
+use stator_patterns::{Budget, Filter};
 use std::{collections::BTreeMap, sync::Arc};
 
-const PUT_EVENTS: Action<'static> = Action { service: "events", name: "PutEvents" };
 /// The most buses whose parsed rules are kept. It exceeds the number of buses, so only deleted ones can fill it.
 const PARSED_MAX: usize = 200;
-/// The steps of matching that one write may take on an async worker. It is less than [`MATCH_BUDGET`].
-const INLINE_BUDGET: Budget = Budget(100_000);
 
 /// The pattern and the deliveries of each enabled rule of a bus.
 type ParsedRules = Arc<Vec<(Filter, Vec<NewDelivery>)>>;
@@ -35,7 +36,7 @@ pub(crate) struct NewEvent {
     pub id: u128,
     pub json: String,
     pub trace_id: Option<String>,
-    pub hops: u8,
+    pub lineage: Lineage,
     pub origin: Option<Origin>,
     pub is_forwarded: bool,
 }
@@ -93,7 +94,6 @@ impl Router {
     }
 
     /// Puts events on a bus in order, and adds their results to `results`. After an error, the rest have no result.
-    /// Events with an origin also [stop after refusals](stator_messaging::stop_after_refusals).
     pub async fn put(
         &self,
         name: &str,
@@ -102,7 +102,7 @@ impl Router {
         by: Deadline,
     ) -> Result<(), PutError> {
         let (mut catalog, mut is_fresh) = (self.messages.tables.catalog(), false);
-        while results.len() < events.len() && !must_wait(&events[results.len()], results) {
+        while results.len() < events.len() {
             let outcome = match catalog.section::<Buses>().bus(name) {
                 Some(bus) => self.put_some(bus, is_fresh, &events[results.len()..], by).await,
                 None => Err(PutError::Messages(Refusal::NoSuchEntity.into())),
@@ -131,25 +131,23 @@ impl Router {
         events: &[NewEvent],
         by: Deadline,
     ) -> Result<Vec<Result<(), EntryError>>, PutError> {
-        let (rules, entity, mut budget) = (self.parsed_rules(bus), entity(BUS, bus.id), INLINE_BUDGET);
+        let (rules, entity, mut budget) = (self.parsed_rules(bus), entity(BUS, bus.id), Budget::INLINE);
         let (mut results, mut messages, mut positions, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
         // Write after half of the remaining time, because matching all events may take longer than the deadline allows.
         let clock = &self.messages.environment.clock;
         let write_at = by.0 - by.0.saturating_sub(clock.elapsed()) / 2;
         for event in events {
-            let matched = self.deliveries_for(&event.json, &rules, &mut budget, by).await?;
-            if matched.is_ok() && must_wait(event, &results) {
-                break;
-            }
-            let matched = matched.map(|deliveries| message_for(event, bus, deliveries));
-            if let Ok(Some(message)) = &matched {
+            let message =
+                message_for(event, bus, self.deliveries_for(&event.json, (bus, &rules), &mut budget, by).await?);
+            if let Some(message) = message {
                 bytes += message.bytes();
                 if bytes > WRITE_BYTES_MAX && !messages.is_empty() {
                     break;
                 }
                 positions.push(results.len());
+                messages.push(message);
             }
-            results.push(matched.map(|message| messages.extend(message)));
+            results.push(Ok(()));
             if clock.elapsed() >= write_at {
                 break;
             }
@@ -174,22 +172,20 @@ impl Router {
         Ok(results)
     }
 
-    /// Returns the deliveries of an event, or its error. It matches on another thread once `budget` is spent.
+    /// Returns the deliveries of an event. It matches on another thread once `budget` is spent.
     async fn deliveries_for(
         &self,
         json: &str,
-        rules: &ParsedRules,
+        (bus, rules): (&Bus, &ParsedRules),
         budget: &mut Budget,
         by: Deadline,
-    ) -> Result<Result<Vec<NewDelivery>, EntryError>, PutError> {
-        if budget.0 > 0
-            && let Some(matched) = match_rules(json, rules, budget).transpose()
-        {
-            return Ok(matched);
+    ) -> Result<Vec<NewDelivery>, PutError> {
+        if let Some(deliveries) = (budget.0 > 0).then(|| match_rules(json, rules, budget)).flatten() {
+            return Ok(deliveries);
         }
-        let (json, rules, mut budget) = (json.to_owned(), rules.clone(), MATCH_BUDGET);
-        let job = move || match_rules(&json, &rules, &mut budget)?.ok_or_else(event::too_complex);
-        self.messages.offload(by, job).await.ok_or(PutError::Overloaded)
+        let (json, rules) = (json.to_owned(), rules.clone());
+        let job = move || match_rules(&json, &rules, &mut Budget { ..Budget::UNLIMITED });
+        self.messages.offload(Holder::of(&bus.id), by, job).await.flatten().ok_or(PutError::Overloaded)
     }
 
     fn parsed_rules(&self, bus: &Bus) -> ParsedRules {
@@ -209,77 +205,52 @@ impl Router {
         parsed.insert(bus.id, (bus.version, rules.clone()));
         rules
     }
+}
 
-    /// Returns the name of the bus with this ARN and a catalog that has it.
-    async fn find<'a>(&self, arn: &'a str, by: Deadline) -> Result<(&'a str, Arc<Catalog>), PutError> {
-        let mut catalog = self.messages.tables.catalog();
-        let name = arn.strip_prefix(&bus_arn(&owner(&catalog), "")).ok_or(PutError::NoSuchBus)?;
-        if catalog.section::<Buses>().bus(name).is_none() {
-            catalog = self.messages.tables.fresh(by).await.ok_or(PutError::NoCatalog)?;
-        }
-        Ok((name, catalog))
+/// A bus with its ARN.
+pub(crate) struct FoundBus(String, Arc<Bus>);
+
+impl Resource for FoundBus {
+    fn arn(&self, _: &Owner) -> String {
+        self.0.clone()
     }
 
-    async fn receive(
-        &self,
-        arn: &str,
-        sender: &Sender,
-        envelopes: Vec<Envelope>,
-        by: Deadline,
-    ) -> Result<SendResults, SendError> {
-        let send_error = |error: PutError| match error {
-            PutError::NoSuchBus => SendError::NotFound,
-            _ => SendError::Unavailable(error.entry_error(arn).message),
-        };
-        let (name, catalog) = self.find(arn, by).await.map_err(send_error)?;
-        let now_ms = self.messages.environment.clock.wall_ms();
-        let entries = Vec::from_iter(envelopes.iter().map(|envelope| Entry::from_json(&envelope.body)));
-        let mut denials = denials_of(&entries, (name, arn), sender, &catalog, now_ms)?;
-        // The denial of one event is final, so confirm it. The sender confirms the denial of a whole batch.
-        if denials.iter().any(Option::is_some) {
-            let fresh = self.messages.tables.fresh(by).await.ok_or_else(|| send_error(PutError::NoCatalog))?;
-            denials = denials_of(&entries, (name, arn), &sender.refreshed(&fresh, now_ms), &fresh, now_ms)?;
-        }
-        let (mut events, mut accepted, owner) = (Vec::new(), Vec::new(), owner(&catalog));
-        for ((envelope, entry), denial) in envelopes.iter().zip(entries).zip(denials) {
-            let entry = denial.map_or_else(|| entry.map_err(|error| error.message), Err);
-            // The sender must settle a refusal before a later event is stored.
-            if entry.is_ok() && envelope.origin.is_some() && matches!(accepted.last(), Some(Err(_))) {
-                break;
-            }
-            accepted.push(entry.map(|entry| {
-                let Envelope { id, trace_id, hops, origin, .. } = envelope.clone();
-                let (json, is_forwarded) = (entry.to_event(id, &owner, now_ms), entry.is_forwarded());
-                events.push(NewEvent { id, json, trace_id, hops, origin, is_forwarded });
-            }));
-        }
-        let mut results = Vec::new();
-        // Return the results so far despite an error, so that the sender's retry does not match those events again.
-        if let Err(error) = self.put(name, &events, &mut results, by).await
-            && results.is_empty()
-        {
-            return Err(send_error(error));
-        }
-        let mut results = results.into_iter().map(|result| result.map_err(|error| error.message));
-        Ok(accepted.into_iter().map_while(|one| if one.is_ok() { results.next() } else { Some(one) }).collect())
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.1.tags, key)
     }
 }
 
 impl Target for Router {
-    fn send<'a>(
-        &'a self,
-        arn: &'a str,
-        sender: &'a Sender,
-        messages: Vec<Envelope>,
-        deadline: Deadline,
-    ) -> BoxFuture<'a, Result<SendResults, SendError>> {
-        Box::pin(self.receive(arn, sender, messages, deadline))
-    }
-}
+    const ACTION: Action<'static> = Action { service: "events", name: "PutEvents" };
+    type Resource = FoundBus;
+    type Message = (NewEvent, Keys);
 
-/// Returns whether the sender of an event must first settle the refusal of the previous one.
-fn must_wait(event: &NewEvent, earlier: &[Result<(), EntryError>]) -> bool {
-    event.origin.is_some() && earlier.last().is_some_and(Result::is_err)
+    fn find(&self, catalog: &Catalog, arn: &str) -> Option<FoundBus> {
+        let bus = catalog.section::<Buses>().bus(arn.strip_prefix(&bus_arn(&owner(catalog), ""))?)?;
+        Some(FoundBus(arn.to_owned(), bus.clone()))
+    }
+
+    fn check(&self, _: &FoundBus, _: &Sender, envelope: &Envelope) -> Result<(NewEvent, Keys), String> {
+        let entry = Entry::from_json(&envelope.body).map_err(|error| error.message)?;
+        let (owner, now_ms) = (owner(&self.messages.tables.catalog()), self.messages.environment.clock.wall_ms());
+        let Envelope { id, trace_id, lineage, origin, .. } = envelope.clone();
+        let (json, is_forwarded) = (entry.to_event(id, &owner, now_ms), entry.is_forwarded());
+        let keys = event_keys(Some(&entry.source), Some(&entry.detail_type), is_forwarded);
+        Ok((NewEvent { id, json, trace_id, lineage, origin, is_forwarded }, keys))
+    }
+
+    fn keys((_, keys): &(NewEvent, Keys)) -> Keys {
+        keys.clone()
+    }
+
+    async fn store(&self, found: Found<'_, FoundBus>, all: Vec<(NewEvent, Keys)>, by: Deadline) -> StoreResult {
+        let (FoundBus(arn, bus), events) = (found.resource, Vec::from_iter(all.into_iter().map(|(event, _)| event)));
+        match self.put_some(bus, found.is_fresh, &events, by).await {
+            Ok(results) => Ok(Some(results.into_iter().map(|one| one.map_err(|error| error.message)).collect())),
+            Err(PutError::Messages(error)) => stored(Err(error)),
+            Err(error) => Err(SendError::Unavailable(error.entry_error(arn).message)),
+        }
+    }
 }
 
 /// Returns the condition keys of `events:PutEvents` for one event.
@@ -288,37 +259,15 @@ pub(crate) fn event_keys(source: Option<&String>, detail_type: Option<&String>, 
     keys.with("events:eventBusInvocation", [is_forwarded.to_string()])
 }
 
-/// Authorizes each valid entry for a bus, and returns the message of each denial. Fails if all entries are denied.
-fn denials_of(
-    entries: &[Result<Entry<'_>, EntryError>],
-    (name, arn): (&str, &str),
-    sender: &Sender,
-    catalog: &Catalog,
-    now_ms: u64,
-) -> Result<Vec<Option<String>>, SendError> {
-    let tags = &catalog.section::<Buses>().bus(name).ok_or(SendError::NotFound)?.tags;
-    let tags = Keys::default().with_resource_tags(tags);
-    let denials = Vec::from_iter(entries.iter().map(|entry| {
-        let entry = entry.as_ref().ok()?;
-        let keys = event_keys(Some(&entry.source), Some(&entry.detail_type), entry.is_forwarded());
-        Some(sender.authorize(catalog, PUT_EVENTS, (arn, None), &(&keys, &tags), now_ms).err()?.to_string())
-    }));
-    match denials.first() {
-        Some(Some(reason)) if denials.iter().all(Option::is_some) => Err(SendError::Denied(reason.clone())),
-        _ => Ok(denials),
-    }
-}
-
 /// Returns the deliveries of the rules that an event matches, or `None` if the budget is too small.
-fn match_rules(json: &str, rules: &ParsedRules, budget: &mut Budget) -> Result<Option<Vec<NewDelivery>>, EntryError> {
-    let (parsed, mut deliveries) = (event::parse(json)?, Vec::new());
+fn match_rules(json: &str, rules: &ParsedRules, budget: &mut Budget) -> Option<Vec<NewDelivery>> {
+    let (parsed, mut deliveries) = (stator_patterns::read(json).unwrap_or_default(), Vec::new());
     for (filter, targets) in rules.iter() {
-        let Some(is_match) = filter.matches_within(&parsed, budget) else { return Ok(None) };
-        if is_match {
+        if filter.matches_within(&parsed, budget)? {
             deliveries.extend_from_slice(targets);
         }
     }
-    Ok(Some(deliveries))
+    Some(deliveries)
 }
 
 /// Returns the message for an event, or `None` if it has no deliveries.
@@ -329,5 +278,5 @@ fn message_for(new: &NewEvent, bus: &Bus, deliveries: Vec<NewDelivery>) -> Optio
     let (json, trace_id) = (new.json.clone(), new.trace_id.clone());
     let body =
         encode(&StoredEvent { bus_version: bus.version, id: new.id, json, trace_id, is_forwarded: new.is_forwarded });
-    Some(NewMessage { body, hops: new.hops, deduplication_id: None, origin: new.origin.clone(), deliveries })
+    Some(NewMessage { body, lineage: new.lineage, deduplication_id: None, origin: new.origin.clone(), deliveries })
 }

@@ -14,7 +14,7 @@ use stator_eventbridge_model::{
     state::{BusChange, Buses, DEFAULT_BUS, Rule},
 };
 use stator_format::decode;
-use stator_item::Uuid;
+use stator_item::{Lineage, Uuid};
 use stator_jobs::Job;
 use stator_messages::{
     Action, Commit, DeliveryId, DueTime, Header, Mode, NewDelivery, NewMessage, Refusal, Settlement, Stored,
@@ -43,7 +43,13 @@ fn set_timer(header: Option<&Header>, rule: &Rule, after_ms: u64, now_ms: u64) -
     let body = encode(&Timer { version: rule.timer_version, next: run_ms.map(|run_ms| (run_ms, first_number + 1)) });
     let timer = run_ms.map(|run_ms| {
         let delivery = NewDelivery { mode: Mode::Push, target: Bytes::new(), group: None, due: DueTime::At(run_ms) };
-        NewMessage { body: body.clone(), hops: 0, deduplication_id: None, origin: None, deliveries: vec![delivery] }
+        NewMessage {
+            body: body.clone(),
+            lineage: Lineage::NONE,
+            deduplication_id: None,
+            origin: None,
+            deliveries: vec![delivery],
+        }
     });
     Commit {
         create: Some(RULE_SETTINGS),
@@ -102,7 +108,13 @@ impl ScheduledRules {
             let json = Entry::scheduled(rule_arn(&owner, DEFAULT_BUS, name), run_ms).to_event(id, &owner, now_ms);
             let body = encode(&StoredEvent { bus_version: bus.version, id, json, trace_id: None, is_forwarded: false });
             let deliveries = deliveries(bus, rule);
-            commit.messages.push(NewMessage { body, hops: 0, deduplication_id: None, origin: None, deliveries });
+            commit.messages.push(NewMessage {
+                body,
+                lineage: Lineage::NONE,
+                deduplication_id: None,
+                origin: None,
+                deliveries,
+            });
         }
         messages.commit(batch.entity, commit, by).await?;
         if skipped > 0 {

@@ -32,7 +32,6 @@ mod writer;
 
 use crate::state::{DeliveryStreams, LOG_KIND, PROGRESS_KIND};
 use prometheus_client::registry::Registry;
-use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_environment::Buckets;
 use stator_jobs::Jobs;
@@ -51,9 +50,7 @@ pub fn start_jobs(jobs: &mut Jobs, messaging: &mut Messaging, buckets: Arc<dyn B
     supervisor::start(jobs, messaging, buckets, registry);
 }
 
-fn owner(catalog: &Catalog) -> Owner {
-    catalog.identity().map_or_else(|| Owner::new("", ""), |identity| Owner::new(&identity.region, &identity.account_id))
-}
+pub(crate) use stator_iam::owner_of as owner;
 
 /// Lets the sweep measure the entities of one kind, and delete those of deleted delivery streams.
 struct Entities(u8, &'static str, Settings);

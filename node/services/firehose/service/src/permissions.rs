@@ -5,26 +5,13 @@
 //! authorized to", because it may create a role's policy at the same time as the delivery stream.
 
 use crate::{api::stream_arn, owner, state::DeliveryStream};
-use stator_aws::tags::Tags;
 use stator_catalog::Catalog;
-use stator_gateway::find_tag;
 use stator_iam::{Identity, ServiceRole};
 use stator_kinesis_model::state::Stream;
-use stator_policy::{Action, Context, Kind, Policy};
-use std::borrow::Cow;
+use stator_policy::Action;
 
 pub(crate) const PRINCIPAL: &str = "firehose.amazonaws.com";
 const KINESIS_ACTIONS: [&str; 3] = ["DescribeStream", "GetShardIterator", "GetRecords"];
-
-/// Supplies the condition keys `aws:ResourceTag/<key>`.
-pub(crate) struct TagKeys<'a>(pub &'a Tags);
-
-impl Context for TagKeys<'_> {
-    fn values(&self, key: &str) -> Vec<Cow<'_, str>> {
-        let value = key.strip_prefix("aws:resourcetag/").and_then(|key| find_tag(self.0, key));
-        value.into_iter().map(Cow::Borrowed).collect()
-    }
-}
 
 /// Decides for the roles of one delivery stream.
 pub(crate) struct Roles<'a> {
@@ -37,11 +24,8 @@ impl Roles<'_> {
     /// Checks that a role may read a Kinesis stream.
     pub fn authorize_read(&self, role_arn: &str, source: &Stream) -> Result<(), String> {
         let session = self.assume(role_arn)?;
-        let parse = |document| Policy::parse(document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all());
-        let policy = source.policy.as_ref().map(|stored| parse(&stored.document));
         KINESIS_ACTIONS.into_iter().try_for_each(|name| {
-            let (action, tags) = (Action { service: "kinesis", name }, TagKeys(&source.tags));
-            session.authorize(self.catalog, action, &source.arn, policy.as_ref(), &tags, self.now_ms)
+            session.authorize_on(self.catalog, Action { service: "kinesis", name }, source, &(), self.now_ms)
         })
     }
 

@@ -6,7 +6,7 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_messages::{Commit, EntityId, Settings};
+use stator_messages::{Commit, EntityId, Priority, Settings};
 use stator_messaging::{Messages, MessagesError};
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ impl Progress {
         let states = vec![(ROW, Some(stator_format::encode(self, 256).into()))];
         // Delivery must go on while the nodes are full, or acknowledged records would expire.
         let commit =
-            Commit { create: Some(SETTINGS), state_version, states, is_exempt_from_quota: true, ..Commit::default() };
+            Commit { create: Some(SETTINGS), state_version, states, priority: Priority::Exempt, ..Commit::default() };
         messages.commit(entity, commit, messages.deadline(REQUEST_TIMEOUT)).await.map(drop)
     }
 

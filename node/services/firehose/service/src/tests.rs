@@ -12,10 +12,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_catalog::{Change, SystemTable};
 use stator_environment::{Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
+use stator_item::Lineage;
 use stator_kinesis_model::state::{NewStream, Record, StreamChange, StreamId, StreamMode, StreamUpdate, Streams};
 use stator_kinesis_service::shards::NewRecord;
 use stator_messages::{Append, Origin};
-use stator_messaging::{Envelope, Messages, Messaging, SendError, Sender, Target};
+use stator_messaging::{AnyTarget, Envelope, Messages, Messaging, SendError, Sender};
 use stator_objects::MemoryObjects;
 use stator_testkit::simulate;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
@@ -185,7 +186,7 @@ impl Fixture {
         let of_nodes = buckets.clone();
         let nodes = TestNodes::start(count, move |jobs, registry| {
             let settings = stator_messaging::Settings { policies_are_enforced: false, ..Default::default() };
-            let mut messaging = Messaging::new(jobs, &settings);
+            let mut messaging = Messaging::new(jobs, &settings, registry);
             stator_kinesis_service::shards::start_jobs(jobs, &mut messaging, registry);
             crate::start_jobs(jobs, &mut messaging, of_nodes.clone(), registry);
             let messages = messaging.messages.clone();
@@ -320,7 +321,8 @@ fn records_of_a_key_stay_in_order_across_a_split_and_a_merge() {
         let rounds = [vec![], vec![split(0)], vec![merge(1)], vec![split(3), merge(4)], vec![]];
         for (round, updates) in rounds.into_iter().enumerate() {
             let record = |key| Record { partition_key: format!("key {key}"), data: format!("{key} {round}").into() };
-            let records = (0..8).map(|key| NewRecord { record: record(key), explicit_hash_key: None, hops: 0 });
+            let records =
+                (0..8).map(|key| NewRecord { record: record(key), explicit_hash_key: None, lineage: Lineage::NONE });
             let by = fixture.messages().deadline(TIMEOUT);
             let results =
                 stator_kinesis_service::shards::put(fixture.messages(), &source(), records.collect(), by).await;
@@ -390,7 +392,13 @@ fn target_stores_a_repeated_batch_once_and_a_paused_stream_keeps_it_until_its_up
         let send = async |region: &str, first: u64| {
             let arn = format!("arn:aws:firehose:{region}:{ACCOUNT_ID}:deliverystream/s1");
             let sent = target
-                .send(&arn, &Sender::trusted(), (first..4).map(envelope).collect(), target.0.deadline(TIMEOUT))
+                .send(
+                    &target.0,
+                    &arn,
+                    &Sender::trusted(),
+                    (first..4).map(envelope).collect(),
+                    target.0.deadline(TIMEOUT),
+                )
                 .await;
             sent.map(|results| results.iter().map(Result::is_ok).collect::<Vec<_>>())
         };
@@ -475,7 +483,7 @@ fn unreadable_shard_does_not_stop_the_others_and_the_records_of_a_deleted_source
         let bucket = fixture.create(&stream).await;
         let put = async || {
             let record = Record { partition_key: "key".to_owned(), data: "0".into() };
-            let records = vec![NewRecord { record, explicit_hash_key: Some(u128::MAX), hops: 0 }];
+            let records = vec![NewRecord { record, explicit_hash_key: Some(u128::MAX), lineage: Lineage::NONE }];
             stator_kinesis_service::shards::put(messages, &source, records, messages.deadline(TIMEOUT)).await.unwrap();
         };
         put().await;

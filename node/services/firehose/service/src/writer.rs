@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use parking_lot::Mutex;
-use stator_environment::{Bucket, Buckets, Environment, ObjectError, Objects};
+use stator_environment::{Bucket, Buckets, Environment, Holder, ObjectError, Objects};
 use stator_messages::LOG_PAGE_RECORDS_MAX;
 use stator_messaging::Messages;
 use std::{
@@ -130,10 +130,17 @@ impl Writer {
         while body.len() > COMPRESSION_CHUNK_BYTES {
             let chunk = body.split_to(COMPRESSION_CHUNK_BYTES);
             let job = move || encoder.write_all(&chunk).map(|()| encoder);
-            encoder = messages.offload(messages.deadline(COMPRESSION_TIMEOUT), job).await?.ok()?;
+            encoder =
+                messages.offload(Holder::of("compression"), messages.deadline(COMPRESSION_TIMEOUT), job).await?.ok()?;
         }
         let job = move || encoder.write_all(&body).and_then(|()| encoder.finish());
-        Some(messages.offload(messages.deadline(COMPRESSION_TIMEOUT), job).await?.ok()?.into())
+        Some(
+            messages
+                .offload(Holder::of("compression"), messages.deadline(COMPRESSION_TIMEOUT), job)
+                .await?
+                .ok()?
+                .into(),
+        )
     }
 }
 

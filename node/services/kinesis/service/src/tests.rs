@@ -24,7 +24,7 @@ struct Api(Arc<Gateway>, Messages);
 async fn start(count: u64) -> (TestNodes<Api>, Value) {
     stator_kinesis_model::state::register();
     let nodes = TestNodes::start(count, |jobs, registry| {
-        let mut messaging = Messaging::new(jobs, &stator_messaging::Settings::default());
+        let mut messaging = Messaging::new(jobs, &stator_messaging::Settings::default(), registry);
         crate::shards::start_jobs(jobs, &mut messaging, registry);
         messaging.start(jobs, registry);
         let (node, environment) = (jobs.node.clone(), jobs.node.environment().clone());

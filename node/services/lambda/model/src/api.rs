@@ -11,7 +11,6 @@ pub mod event_stream;
 pub mod fuzz;
 pub mod generated;
 mod layer_names;
-pub mod lineage;
 mod names;
 pub mod operation;
 pub mod package;

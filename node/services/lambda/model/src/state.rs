@@ -12,6 +12,7 @@ mod mapping_changes;
 mod provisioned;
 mod queue_mapping;
 mod refusal;
+mod resource;
 mod sections;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub use mapping::*;
 pub use provisioned::*;
 pub use queue_mapping::*;
 pub use refusal::*;
+pub use resource::{FunctionResource, direct_invocation_keys, version_arn};
 pub use sections::restore_function;
 pub use url::*;
 

@@ -7,7 +7,6 @@
 pub mod batches;
 pub mod discard;
 pub mod event;
-pub mod filter;
 pub mod kinesis;
 pub mod queue;
 pub mod response;
@@ -16,6 +15,6 @@ mod shard;
 pub use batches::{Action, Batches, Now};
 pub use discard::{Condition, Discard};
 pub use event::{BufferedRecord, Source};
-pub use filter::{Filter, FilterError};
 pub use response::CallResult;
 pub use shard::Shard;
+pub use stator_patterns::{Filter, FilterError};

@@ -15,19 +15,19 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
-use stator_aws::{arn::Owner, date_time};
+use stator_aws::{arn::Owner, date_time, raw_json};
 use stator_catalog::TableDescription;
-use stator_changelog::{ChangedBy, HOPS_MAX};
+use stator_changelog::ChangedBy;
 use stator_cluster::{Consistency, Deadline};
 use stator_commands::{
     Refusal,
     items::{Put, WriteOptions},
 };
 use stator_functions::Outcome;
-use stator_item::{Item, Key, KeyPart, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
+use stator_item::{Item, Key, KeyPart, Lineage, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
 use stator_lambda_model::{
     api::{
-        LambdaError, function_arn, lineage,
+        LambdaError, function_arn,
         operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
     },
     state::{Function, FunctionVersion, LATEST, ResolvedQualifier},
@@ -77,6 +77,15 @@ pub(crate) enum FinalOutcome {
 }
 
 impl FinalOutcome {
+    /// Returns the reason with which a discarded event is counted.
+    fn reason(&self) -> &'static str {
+        match self {
+            FinalOutcome::Succeeded(_) | FinalOutcome::Failed(_) => "failed",
+            FinalOutcome::TooOld => "expired",
+            FinalOutcome::RecursiveLoop => "loop",
+        }
+    }
+
     /// Returns the `requestContext.condition` value of the invocation record.
     fn condition(&self) -> &'static str {
         match self {
@@ -120,7 +129,7 @@ impl Destinations<'_> {
             Destinations::report_discard(
                 self.functions,
                 finished.queued,
-                finished.outcome.condition(),
+                finished.outcome.reason(),
                 !messages.is_empty(),
             );
         }
@@ -139,27 +148,32 @@ impl Destinations<'_> {
     }
 
     /// Counts and logs an event that is removed from the queue without a successful invocation.
-    pub fn report_discard(functions: &Functions, queued: &QueuedEvent, reason: &str, has_destination: bool) {
+    pub fn report_discard(functions: &Functions, queued: &QueuedEvent, reason: &'static str, has_destination: bool) {
         functions.metrics.events_discarded.inc();
-        if !has_destination {
-            functions.metrics.events_dropped.inc();
+        let request = &queued.event.request_id;
+        if has_destination {
+            tracing::warn!(function = %queued.function, request, reason, "an event goes to its function's destination");
+        } else {
+            functions.environment.discard(
+                ("function", &queued.function),
+                reason,
+                1,
+                &format_args!("request {request}"),
+            );
         }
-        tracing::warn!(function = %queued.function, request = %queued.event.request_id, reason, has_destination,
-            "discarded an asynchronous function event");
     }
 
     /// Counts and logs a message that its destination will never get.
     pub fn report_loss(functions: &Functions, message: &QueuedEvent, reason: &str) {
         let Some(delivery) = &message.delivery else { return };
-        functions.metrics.delivery_failures.inc();
-        tracing::warn!(function = %message.function, request = %delivery.request_id, destination = %delivery.arn,
-            reason, "cannot deliver the result of an invocation to its destination; the result is discarded");
+        let detail = format!("the result of request {} for {}: {reason}", delivery.request_id, delivery.arn);
+        functions.environment.discard(("function", &message.function), "destination", 1, &detail);
     }
 
     fn messages(&self, finished: FinishedEvent<'_>) -> Vec<QueuedEvent> {
         let FinishedEvent { queued, function, outcome, .. } = finished;
-        let hops = lineage::hops(&queued.event.trace_id);
-        if hops > HOPS_MAX && !function.allows_recursion {
+        let lineage = Lineage::of_trace(&queued.event.trace_id);
+        if lineage.is_beyond_limit(&function.name) && !function.allows_recursion {
             // The destination is itself part of this recursive loop, so a message to it would continue the loop.
             return Vec::new();
         }
@@ -171,7 +185,7 @@ impl Destinations<'_> {
         let version = version_of(function, queued.qualifier.as_deref());
         let role = executed.or(version).map(|version| version.configuration.role.clone()).unwrap_or_default();
         let message = |arn: String, payload: Bytes, error: Option<(u16, String)>| {
-            let trace_id = lineage::with_hops(&queued.event.trace_id, &function.name, hops.saturating_add(1));
+            let trace_id = function.visited_by(lineage).in_trace(&queued.event.trace_id);
             let event = Event { request_id: self.functions.new_request_id(), payload, trace_id, client_context: None };
             let mut message = QueuedEvent::new(function, None, event, self.functions.environment.clock.wall_ms());
             message.delivery =
@@ -279,20 +293,9 @@ impl Destinations<'_> {
         let deadline = functions.deadline(STEP_TIMEOUT);
         let rejected = |reason: &str| Ok(DeliveryResult::Rejected(reason.to_owned()));
         match Destination::parse(&delivery.arn, &self.owner) {
-            Some(Destination::Function(reference)) => match functions.resolve(&reference, deadline).await {
-                Ok(function) => {
-                    self.authorize(message, delivery, |role| role.authorize_invoke(&reference))?;
-                    let event = Event { request_id: functions.new_request_id(), ..message.event.clone() };
-                    let (qualifier, now_ms) = (reference.qualifier.as_deref(), functions.environment.clock.wall_ms());
-                    functions.enqueue(&QueuedEvent::new(&function, qualifier, event, now_ms), origin, deadline).await?;
-                    Ok(DeliveryResult::Delivered)
-                }
-                Err(LambdaError::Refused(_)) => rejected("the function does not exist"),
-                Err(error) => Err(error),
-            },
             Some(Destination::Table(name)) => {
                 // Refresh the catalog first, because a stale copy could lack the table or its policy.
-                functions.lease.catalog(deadline).await?;
+                functions.lease.catalog(deadline).await.ok_or_else(crate::no_leader)?;
                 let Some(table) = functions.partition_client.table(&name, deadline).await? else {
                     return rejected("the table does not exist");
                 };
@@ -315,14 +318,15 @@ impl Destinations<'_> {
                 let written = put_record(&*functions.buckets, &bucket, &key, message.event.payload.clone()).await;
                 written.map(|()| DeliveryResult::Delivered).map_err(|error| LambdaError::Service(error.to_string()))
             }
-            Some(Destination::Queue(_) | Destination::Topic(_) | Destination::Bus(_)) => {
+            Some(Destination::Function(_) | Destination::Queue(_) | Destination::Topic(_) | Destination::Bus(_)) => {
                 self.send_to_target(message, delivery, origin, deadline).await
             }
             None => rejected("the ARN names no destination in this cluster"),
         }
     }
 
-    /// Sends a message to a queue, topic or bus as the function's role. A denial is retried, as in [`Self::authorize`].
+    /// Sends a message to a function, queue, topic or bus as the function's role. A denial is retried, as in
+    /// [`Self::authorize`].
     async fn send_to_target(
         &self,
         message: &QueuedEvent,
@@ -332,13 +336,8 @@ impl Destinations<'_> {
     ) -> Result<DeliveryResult, LambdaError> {
         let (catalog, now_ms) = (self.functions.tables.catalog(), self.functions.environment.clock.wall_ms());
         let sender = Sender::identity(function_identity(&catalog, &message.function, &delivery.role, now_ms, now_ms));
-        let mut envelope = Envelope { origin: origin.cloned(), ..messages::envelope(message, delivery) };
-        let mut sent = self.targets.send(&delivery.arn, &sender, vec![envelope.clone()], deadline).await;
-        // An event near the receiver's size limit may fit without its attributes. Its rejection left no marker.
-        if !envelope.attributes.is_empty() && sent.as_ref().is_ok_and(|results| results.iter().any(Result::is_err)) {
-            envelope.attributes.clear();
-            sent = self.targets.send(&delivery.arn, &sender, vec![envelope], deadline).await;
-        }
+        let envelope = Envelope { origin: origin.cloned(), ..messages::envelope(message, delivery) };
+        let sent = self.targets.send(&delivery.arn, &sender, vec![envelope], deadline).await;
         match sent {
             Ok(results) => Ok(results
                 .into_iter()
@@ -378,7 +377,7 @@ impl Destinations<'_> {
             let Some(Value::String(id)) = item.get(&table.key.hash.name) else { continue };
             let key = Key { hash: KeyPart::String(id.clone()), range: None };
             let route = (table.id, key.position());
-            let by = ChangedBy::from_hops(lineage::hops(&message.event.trace_id));
+            let by = ChangedBy::from(Lineage::of_trace(&message.event.trace_id));
             let options = WriteOptions { by, ..WriteOptions::default() };
             let put = Put { key, item: item_encoding(item).into(), options };
             self.functions.partition_client.ask(route, put, Consistency::Strong, deadline).await?;
@@ -431,7 +430,7 @@ fn with_payloads<'n>(record: &Json, payloads: &[(&'n str, &[u8])], bytes_max: us
             Ok(json) if serde_json::from_str::<IgnoredAny>(json).is_ok() => json.to_owned(),
             _ => Json::String(String::from_utf8_lossy(payload).into_owned()).to_string(),
         };
-        let value = messages::escape_noncharacters(&value).unwrap_or(value);
+        let value = raw_json::escape_noncharacters(&value);
         if text.len() + value.len() + RESERVED_BYTES <= bytes_max {
             text.push_str(&value);
         } else {

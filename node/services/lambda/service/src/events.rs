@@ -107,17 +107,7 @@ impl Functions {
         deadline: Deadline,
     ) -> Result<(), LambdaError> {
         let queued = QueuedEvent::new(function, qualifier, event, self.environment.clock.wall_ms());
-        self.enqueue(&queued, None, deadline).await
-    }
-
-    /// Stores and counts a new event. With an origin, it is stored only once and may use the quota's reserve.
-    pub(crate) async fn enqueue(
-        &self,
-        queued: &QueuedEvent,
-        origin: Option<&Origin>,
-        deadline: Deadline,
-    ) -> Result<(), LambdaError> {
-        store(self, queued, origin, deadline).await?;
+        store(self, &queued, deadline).await?;
         self.metrics.events_accepted.inc();
         Ok(())
     }
@@ -125,20 +115,13 @@ impl Functions {
 
 /// Stores a new event or message, which is due at once, in an entity of its function. Fails with `Refused` if the
 /// function of an event has been deleted.
-async fn store(
-    functions: &Functions,
-    queued: &QueuedEvent,
-    origin: Option<&Origin>,
-    deadline: Deadline,
-) -> Result<(), LambdaError> {
+async fn store(functions: &Functions, queued: &QueuedEvent, deadline: Deadline) -> Result<(), LambdaError> {
     let mut message = entities::new_message(queued, Attempts::default(), 0);
     // The caller retries a message for a destination, but not an event.
     message.deduplication_id = queued.delivery.as_ref().map(|_| queued.event.request_id.clone().into());
-    message.origin = origin.cloned();
-    let placement = origin.map_or(Placement::PreferLocal, |origin| Placement::ByKey(&origin.sender));
     let entity = match queued.delivery {
         Some(_) => entities::of_destinations(queued.function_id),
-        None => entities::of_events(&functions.messages, queued.function_id, placement),
+        None => entities::of_events(&functions.messages, queued.function_id, Placement::PreferLocal),
     };
     let append = |message| entities::append(&functions.messages, &functions.settings, entity, vec![message], deadline);
     let mut outcome = append(message.clone()).await;
@@ -198,7 +181,7 @@ impl EventProcessor<'_> {
             return destinations.deliver(queued, Some(&origin)).await.map(|()| None);
         }
         let Some(function) = self.function_of(queued).await? else {
-            Destinations::report_discard(functions, queued, "FunctionDeleted", false);
+            Destinations::report_discard(functions, queued, "no_target", false);
             return Ok(None);
         };
         let Some(outcome) = self.call(queued, failures, &function).await? else {
@@ -252,7 +235,7 @@ impl EventProcessor<'_> {
     /// Stores a message that its destination has not accepted yet.
     async fn store_with_retries(&self, message: &QueuedEvent) -> Result<(), LambdaError> {
         let (functions, mut failures) = (self.functions, 0);
-        while let Err(error) = store(functions, message, None, functions.deadline(STEP_TIMEOUT)).await {
+        while let Err(error) = store(functions, message, functions.deadline(STEP_TIMEOUT)).await {
             tracing::warn!(function = %message.function, %error,
                 "cannot store the result of an asynchronous invocation; the function may be invoked again");
             if failures + 1 == STORE_ATTEMPTS {

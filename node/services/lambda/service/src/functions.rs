@@ -1,22 +1,15 @@
 //! The per-node service that serves the Lambda API and invokes the cluster's functions.
 
 use crate::{
-    bucket_code::BUCKET_ZIPS_MAX,
-    catalog_lease::{CatalogLease, no_leader},
-    code::StoredCode,
-    concurrency::Concurrency,
-    destinations::FailingDestinations,
-    http_target::TargetCache,
-    metrics::Metrics,
-    provisioned::Membership,
-    settings::Settings,
+    bucket_code::BUCKET_ZIPS_MAX, code::StoredCode, concurrency::Concurrency, destinations::FailingDestinations,
+    http_target::TargetCache, metrics::Metrics, no_leader, provisioned::Membership, settings::Settings,
     streaming::ResponseStream,
 };
 use bytes::Bytes;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use stator_aws::arn::Owner;
-use stator_cluster::{Deadline, PartitionClient, Tables};
+use stator_cluster::{CatalogLease, Deadline, PartitionClient, Tables};
 use stator_environment::{BoxFuture, Buckets, Environment, Task};
 use stator_functions::{
     Deployment, Invocation, InvocationResult, ProvisionedCount, ProvisionedTarget, RunError, Runner,
@@ -225,7 +218,7 @@ impl Functions {
         let has = |function: &&Arc<Function>| {
             reference.qualifier.as_deref().is_none_or(|qualifier| function.resolve_qualifier(qualifier).is_some())
         };
-        let catalog = self.lease.catalog(deadline).await?;
+        let catalog = self.lease.catalog(deadline).await.ok_or_else(crate::no_leader)?;
         if let Some(function) = catalog.functions().get(&reference.name).filter(has) {
             return Ok(function.clone());
         }

@@ -1,7 +1,7 @@
 //! The Lambda API, whose request paths start with an API version date such as `/2015-03-31`.
 
 use crate::{
-    CODE_PATH, Functions, LambdaResponse, RequestContext, catalog_lease::no_leader, credentials::function_session,
+    CODE_PATH, Functions, LambdaResponse, RequestContext, credentials::function_session, no_leader,
     permissions::caller, streaming::ResponseStream,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
@@ -18,12 +18,8 @@ use stator_gateway::{
     Allowlist, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Handler, OpenSession, PendingReply, ReplyBody,
     RequestId, RequestMemory, Service, parameter_name, reply, signed_service, wait_for_end_of_overdraft,
 };
-use stator_item::Uuid;
-use stator_lambda_model::api::{
-    CODE_BODY_BYTES_MAX, LambdaError, Operation, is_lambda_path,
-    lineage::{self, TRACE_HEADER},
-    route,
-};
+use stator_item::{Lineage, Uuid, lineage::TRACE_HEADER};
+use stator_lambda_model::api::{CODE_BODY_BYTES_MAX, LambdaError, Operation, is_lambda_path, route};
 use stator_messaging::Repeatable;
 use std::{borrow::Cow, pin::pin, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -224,10 +220,10 @@ fn send_stream(call: &Call<'_>, stream: ResponseStream) -> ReplyBody {
 /// unless a function or a service sent the request, because any other client could forge it.
 fn trusted_trace(call: &Call<'_>) -> Option<String> {
     let trace = call.head.headers.get(TRACE_HEADER)?.to_str().ok()?;
-    if lineage::hops(trace) == 0 || call.may_report_hops() {
+    if Lineage::of_trace(trace) == call.lineage() {
         return Some(trace.to_owned());
     }
-    Some(lineage::without_hops(trace)).filter(|trace| !trace.is_empty())
+    Some(Lineage::NONE.in_trace(trace)).filter(|trace| !trace.is_empty())
 }
 
 fn qualifier(head: &request::Parts) -> Option<String> {

@@ -6,17 +6,18 @@
 use crate::{
     Functions,
     invoke::{Event, WaitingClient, deployment},
-    permissions::{Protected, caller::lambda_action, owner_of},
+    permissions::{FunctionResource, caller::lambda_action, direct_invocation_keys, owner_of},
     streaming::{Output, RunningCall},
 };
 use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_functions::{Outcome, ResponseSender};
 use stator_gateway::{Keys, PublicCaller};
-use stator_iam::ServiceRole;
+use stator_iam::{Resource, ServiceRole, WithTags};
+use stator_item::Lineage;
 use stator_lambda_model::{
     api::{
-        FunctionReference, LambdaError, function_arn, lineage,
+        LambdaError, function_arn,
         operation::{EVENT_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX},
     },
     state::{Function, FunctionUrl, LambdaCatalog},
@@ -42,7 +43,7 @@ const BYTES_PER_TEXT_BYTE: usize = 8;
 pub struct HttpTarget {
     function: Arc<Function>,
     qualifier: Option<String>,
-    resource: Protected,
+    resource: FunctionResource,
 }
 
 /// The targets of one revision of the catalog. Parsing a policy costs too much to repeat for each request.
@@ -140,16 +141,13 @@ impl Functions {
             return Some(target.clone());
         }
         drop(cache);
-        let (reference, owner) = (FunctionReference::parse(arn)?, owner_of(catalog));
-        reference.check(&owner).ok()?;
-        let function = catalog.functions().get(&reference.name)?.clone();
-        function.resolve_qualifier(reference.qualifier_or_latest())?;
-        let policy = function.policies.get(reference.qualifier.as_deref().unwrap_or_default());
+        let resource = FunctionResource::find(catalog, arn)?;
+        let function = catalog.functions().get(&resource.name)?.clone();
+        let policy = function.policies.get(resource.qualifier.as_deref().unwrap_or_default());
         let statements = policy.into_iter().flat_map(|policy| policy.statements.values());
         let texts = statements.chain(function.tags.keys()).chain(function.tags.values());
         let bytes = TARGET_BYTES + arn.len() + BYTES_PER_TEXT_BYTE * texts.map(String::len).sum::<usize>();
-        let resource = Protected::function(catalog, &owner, &reference);
-        let target = Arc::new(HttpTarget { function, qualifier: reference.qualifier, resource });
+        let target = Arc::new(HttpTarget { function, qualifier: resource.qualifier.clone(), resource });
         let mut cache = self.http_targets.write();
         if cache.revision != revision || cache.bytes + bytes > CACHE_BYTES_MAX {
             *cache = TargetCache { revision, ..TargetCache::default() };
@@ -170,12 +168,14 @@ impl Functions {
         if !self.settings.policies_are_enforced {
             return Ok(());
         }
-        let Protected { arn, policy, keys } = &target.resource;
         let url_keys = Keys::default()
             .with("lambda:FunctionUrlAuthType", [url.auth_type()])
             .with("lambda:InvokedViaFunctionUrl", ["true"]);
+        let (catalog, resource) = (&*self.tables.catalog(), &target.resource);
+        let (arn, policy) = (resource.arn(&owner_of(catalog)), resource.policy(catalog).map(|stored| stored.parsed()));
+        let keys = WithTags { context: &url_keys, resource, catalog, is_iam_resource: false };
         ["InvokeFunctionUrl", "InvokeFunction"].into_iter().try_for_each(|name| {
-            let decision = caller.authorize(lambda_action(name), (arn.as_str(), policy.as_ref()), &(&url_keys, keys));
+            let decision = caller.authorize(lambda_action(name), (&arn, policy), &keys);
             decision.map_err(|denial| denial.message)
         })
     }
@@ -198,9 +198,8 @@ impl Functions {
             }
             None => Sender::service(&catalog, service, source_arn),
         };
-        let Protected { arn, policy, keys } = &target.resource;
         sender
-            .authorize(&catalog, lambda_action("InvokeFunction"), (arn.as_str(), policy.as_ref()), keys, now_ms)
+            .authorize(&catalog, lambda_action("InvokeFunction"), &target.resource, &direct_invocation_keys(), now_ms)
             .map_err(|error| error.to_string())
     }
 
@@ -271,7 +270,7 @@ fn checked(HttpEvent { request_id, trace_id, payload }: HttpEvent) -> Result<Eve
     if payload.len() > PAYLOAD_BYTES_MAX {
         return Err(HttpInvokeError::TooLarge);
     }
-    Ok(Event { request_id, payload, trace_id: lineage::without_hops(&trace_id), client_context: None })
+    Ok(Event { request_id, payload, trace_id: Lineage::NONE.in_trace(&trace_id), client_context: None })
 }
 
 fn payload_of(outcome: Outcome) -> Result<Bytes, HttpInvokeError> {

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, TrustedAuthorities};
-use stator_changelog::HOPS_MAX;
 use stator_functions::{
     CodeError, Deployment, FailureKind, Invocation, InvocationResult, Outcome, ResponseSender, RunError, WaitOptions,
 };
+use stator_item::Lineage;
 use stator_lambda_model::{
     api::{
-        FunctionReference, LambdaError, ThrottleReason, function_arn, lineage,
+        FunctionReference, LambdaError, ThrottleReason, function_arn,
         operation::{InvocationType, Invoke},
     },
     state::{Alias, Function, FunctionVersion, LATEST, ResolvedQualifier},
@@ -188,17 +188,17 @@ impl Functions {
     /// Returns the trace id to pass to the function, with its count of chained invocations incremented.
     ///
     /// # Errors
-    /// Returns `RecursiveInvocation` if the chain of calls would exceed `HOPS_MAX`.
+    /// Returns `RecursiveInvocation` if the chain of calls has invoked the function too often.
     fn trace_of_call(&self, function: &Function, trace: &str) -> Result<String, LambdaError> {
-        let hops = lineage::hops(trace).saturating_add(1);
-        if hops > HOPS_MAX && !function.allows_recursion {
+        let lineage = Lineage::of_trace(trace);
+        if !lineage.may_visit(&function.name) && !function.allows_recursion {
             self.metrics.record_loop(&function.name);
-            tracing::warn!(function = %function.name, hops,
+            tracing::warn!(function = %function.name,
                 "rejected a Lambda invocation, because functions are invoking each other in a recursive loop"
             );
             return Err(LambdaError::RecursiveInvocation(RECURSIVE_LOOP_MESSAGE.to_owned()));
         }
-        Ok(lineage::with_hops(trace, &function.name, hops))
+        Ok(function.visited_by(lineage).in_trace(trace))
     }
 
     /// Resolves a qualifier to a function version. For a weighted alias, picks one of its versions at random.

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_functions::Outcome;
+use stator_item::Lineage;
 use stator_lambda_model::{
-    api::{FunctionReference, LambdaError, lineage},
+    api::{FunctionReference, LambdaError},
     state::FunctionRefusal,
 };
 use stator_messaging::Messaging;
@@ -20,13 +21,13 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Calls functions for triggers. Implemented by the function service and by the simulation.
 pub trait Invoker: Send + Sync + 'static {
-    /// Calls a function and waits for its response. `function` is an ARN, optionally with a version or alias. `hops` is
-    /// the length of the chain of calls, including this one. Dropping the future aborts the call.
+    /// Calls a function and waits for its response. `function` is an ARN, optionally with a version or alias. `lineage`
+    /// is the chain of requests that led to the call.
     fn invoke<'a>(
         &'a self,
         function: &'a str,
         payload: Bytes,
-        hops: u8,
+        lineage: Lineage,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>>;
 
@@ -64,11 +65,10 @@ pub enum InvokeError {
 impl Functions {
     /// Calls a function for a trigger. Dropping the future aborts the call, so that it cannot overlap with a call by
     /// the partition's next leader.
-    async fn call(&self, arn: &str, payload: Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
+    async fn call(&self, arn: &str, payload: Bytes, lineage: Lineage) -> Result<InvokeOutcome, InvokeError> {
         let reference = FunctionReference::parse(arn).ok_or(InvokeError::NoSuchFunction)?;
         let function = self.resolve(&reference, self.deadline(LOOKUP_TIMEOUT)).await.map_err(to_invoke_error)?;
-        let previous_hops = hops.saturating_sub(1);
-        let (request_id, trace_id) = (self.new_request_id(), lineage::with_hops(&self.new_trace(), arn, previous_hops));
+        let (request_id, trace_id) = (self.new_request_id(), lineage.in_trace(&self.new_trace()));
         let event = Event { request_id, payload, trace_id, client_context: None };
         let result = self.run_inline(&function, reference.qualifier.as_deref(), event, None).await;
         forget_deleted(self, &function.name);
@@ -94,12 +94,12 @@ impl Invoker for Functions {
         &'a self,
         function: &'a str,
         payload: Bytes,
-        hops: u8,
+        lineage: Lineage,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>> {
         Box::pin(async move {
             let left = deadline.0.saturating_sub(self.environment.clock.elapsed());
-            match self.environment.timeout(left, self.call(function, payload, hops)).await {
+            match self.environment.timeout(left, self.call(function, payload, lineage)).await {
                 Some(outcome) => outcome,
                 None => Err(InvokeError::DeadlinePassed),
             }

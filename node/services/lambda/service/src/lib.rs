@@ -12,7 +12,6 @@
 pub mod admin;
 mod bucket_code;
 mod bucket_destination;
-mod catalog_lease;
 mod code;
 mod concurrency;
 mod consumer;
@@ -47,3 +46,10 @@ pub use jobs::{JobSettings, start_jobs};
 pub use permissions::{FunctionOutput, may_assume};
 pub use provisioned::Membership;
 pub use settings::Settings;
+
+/// Returns the error for a request that cannot reach the catalog leader.
+fn no_leader() -> stator_lambda_model::api::LambdaError {
+    let message = "The function was not called, because this node cannot reach the catalog's leader. Try again, or use \
+                   another node.";
+    stator_lambda_model::api::LambdaError::Service(message.to_owned())
+}

@@ -3,12 +3,11 @@
 
 pub(crate) mod caller;
 mod output;
-mod protected;
 mod resources;
 mod role;
 
 pub use output::FunctionOutput;
-pub(crate) use protected::Protected;
-pub(crate) use resources::{FunctionResource, MappingResource, SourceResource, version_arn};
+pub(crate) use resources::{MappingResource, TableResource, receiver};
 pub use role::may_assume;
 pub(crate) use role::{RoleSession, function_identity, owner_of, roles_of, versions_of};
+pub(crate) use stator_lambda_model::state::{FunctionResource, direct_invocation_keys, version_arn};

@@ -8,10 +8,8 @@ mod batch;
 mod poller;
 
 use crate::{
-    Invoker, JobSettings,
-    catalog_lease::CatalogLease,
-    function_name,
-    permissions::{Protected, RoleSession, owner_of, versions_of},
+    Invoker, JobSettings, function_name,
+    permissions::{RoleSession, owner_of, versions_of},
 };
 use parking_lot::Mutex;
 use poller::Poller;
@@ -22,7 +20,7 @@ use prometheus_client::{
 use stator_aws::arn::Owner;
 use stator_catalog::{Catalog, Change, MappingId, SystemTable};
 use stator_cluster::{
-    Node, known_system_table,
+    CatalogLease, Node, known_system_table,
     progress::{PendingWork, WorkId, WorkKind},
 };
 use stator_environment::{BoxFuture, InFlight};
@@ -174,8 +172,8 @@ impl QueueTriggers {
         let function = reference.and_then(|reference| catalog.functions().get(&reference.name));
         let (function, owner) = (function.ok_or_else(|| problem("the function does not exist"))?, owner_of(catalog));
         if self.policies_are_enforced {
-            let (resource, now_ms) = (Protected::queue(&owner, queue), self.node.environment().clock.wall_ms());
-            RoleSession::for_each(catalog, &settings.function, now_ms, |role| role.authorize_polling(&resource))
+            let now_ms = self.node.environment().clock.wall_ms();
+            RoleSession::for_each(catalog, &settings.function, now_ms, |role| role.authorize_polling(queue))
                 .map_err(|denial| (ProcessingResult::Denied, denial))?;
         }
         let filter = Filter::parse(settings.filters.iter().map(String::as_str));

@@ -20,7 +20,7 @@ use stator_lambda_model::state::{
     EventInvokeConfigUpdate, Function, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration,
     FunctionSpec, LATEST, LambdaCatalog, LoggingConfig, UploadedCode,
 };
-use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Target};
+use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender};
 use stator_objects::MemoryBuckets;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
 use std::{
@@ -101,9 +101,10 @@ impl FunctionRunner for EchoRunner {
     fn forget(&self, _: &str) {}
 }
 
-impl Target for Outside {
+impl stator_messaging::AnyTarget for Outside {
     fn send<'a>(
         &'a self,
+        _: &'a stator_messaging::Messages,
         arn: &'a str,
         _: &'a Sender,
         messages: Vec<Envelope>,
@@ -152,7 +153,8 @@ impl Cluster {
                     ..Settings::default()
                 },
             };
-            let (functions, mut messaging) = (Functions::new(deps, registry), Messaging::new(jobs, &messages));
+            let (functions, mut messaging) =
+                (Functions::new(deps, registry), Messaging::new(jobs, &messages, registry));
             functions.start();
             for service in ["sqs", "sns", "events"] {
                 messaging.add_target(service, shared.clone());

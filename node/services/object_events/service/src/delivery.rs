@@ -3,18 +3,14 @@
 use crate::{
     PRINCIPAL,
     entity::{Address, Payload, SETTINGS},
-    metrics::{Metrics, OutcomeLabel},
     state::{BUCKET_KIND, NotifyingBuckets, bucket_arn, test_event},
 };
 use stator_aws::arn::{Owner, hashed_uuid};
 use stator_catalog::Catalog;
 use stator_environment::BoxFuture;
 use stator_format::{FormatError, decode};
-use stator_messages::{Action, DueTime, EntityId, Settlement, Stored};
-use stator_messaging::{
-    Batch, Definition, EntityHandler, Envelope, Kind, Messages, SendError, Sender, Targets, retry_delay,
-};
-use std::{sync::Arc, time::Duration};
+use stator_messages::{EntityId, Settlement, retry::Failure};
+use stator_messaging::{Batch, Definition, EntityHandler, Envelope, Kind, Messages, Route, Sender, Targets};
 
 /// The JSON of a batch is within the 3 MiB of a send, even if escapes make its text six times as large.
 const BUCKET: Kind = Kind {
@@ -25,11 +21,9 @@ const BUCKET: Kind = Kind {
     batch_count_max: 100,
     batch_bytes_max: 256 << 10,
 };
-const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Deliverer {
     pub messages: Messages,
-    pub metrics: Arc<Metrics>,
 }
 
 /// A batch in the form in which it is sent.
@@ -38,7 +32,7 @@ struct Prepared {
     bucket: String,
     /// The ARN of the destination, or `None` for the default bus.
     destination: Option<String>,
-    envelopes: Vec<Envelope>,
+    envelopes: Vec<Result<Envelope, Failure>>,
 }
 
 impl EntityHandler for Deliverer {
@@ -64,39 +58,15 @@ impl EntityHandler for Deliverer {
 impl Deliverer {
     async fn deliver(&self, batch: &Batch, targets: &Targets) -> Result<Vec<Settlement>, FormatError> {
         let catalog = self.messages.tables.catalog();
-        let Some(identity) = catalog.identity() else { return Ok(batch.retry_all()) };
-        let owner = Owner::new(&identity.region, &identity.account_id);
+        let owner = stator_iam::owner_of(&catalog);
         let Prepared { bucket, destination, envelopes } = prepare(batch, &owner)?;
         let (destination, sender) = match destination {
             Some(arn) => (arn, Sender::service(&catalog, PRINCIPAL, &bucket_arn(&bucket))),
             // As at AWS, the default bus accepts the events of S3 without a policy.
             None => (owner.arn("events", "event-bus/default"), Sender::trusted()),
         };
-        let sent = targets.send(&destination, &sender, envelopes, self.messages.deadline(SEND_TIMEOUT)).await;
-        let (mut settlements, mut last_failure) = (Vec::new(), None);
-        for (index, stored) in batch.deliveries.iter().enumerate() {
-            let (outcome, error) = match sent.as_ref().map(|results| results.get(index)) {
-                Ok(Some(Ok(()))) => ("delivered", None),
-                Ok(Some(Err(reason))) => ("dropped", Some(reason.clone())),
-                // The rest is pushed once these settlements are stored.
-                Ok(None) => break,
-                Err(SendError::Unavailable(reason)) if !batch.is_too_old(stored) => ("retried", Some(reason.clone())),
-                Err(error) => ("dropped", Some(error.to_string())),
-            };
-            self.metrics.deliveries.get_or_create(&OutcomeLabel { outcome }).inc();
-            last_failure = error.map(|error| (outcome, error)).or(last_failure);
-            let action = if outcome == "retried" { retry(stored) } else { Action::Delete };
-            settlements.push(Settlement { receipt: stored.receipt(), action });
-        }
-        if let Some((outcome, error)) = last_failure {
-            tracing::warn!(bucket, destination, outcome, error, "cannot deliver object events");
-        }
-        Ok(settlements)
+        Ok(targets.deliver(batch, &Route::new((BUCKET.name, &bucket), &destination, sender), envelopes).await)
     }
-}
-
-fn retry(stored: &Stored) -> Action {
-    Action::Reschedule(DueTime::After(retry_delay(stored.delivery.attempts).as_millis() as u64))
 }
 
 fn prepare(batch: &Batch, owner: &Owner) -> Result<Prepared, FormatError> {
@@ -117,8 +87,7 @@ fn prepare(batch: &Batch, owner: &Owner) -> Result<Prepared, FormatError> {
             prepared.destination = Some(destination);
         }
         let id = hashed_uuid(&format!("{}/{}", batch.entity.id, stored.id.number)).0;
-        let envelope = Envelope { id, body: body.into(), hops: 1, origin: batch.origin(stored), ..Envelope::default() };
-        prepared.envelopes.push(envelope);
+        prepared.envelopes.push(Ok(Envelope { id, body: body.into(), ..Envelope::default() }));
     }
     Ok(prepared)
 }

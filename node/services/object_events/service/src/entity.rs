@@ -5,6 +5,7 @@ use crate::state::{Configuration, DestinationKind, ObjectEvent, Rule};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::Record;
+use stator_item::Lineage;
 use stator_messages::{DueTime, Mode, NewDelivery, NewMessage, Settings};
 use stator_messaging::RETRY_DELAY_MAX;
 use xxhash_rust::xxh3::xxh3_128;
@@ -61,7 +62,13 @@ pub(crate) fn event_messages(configuration: &Configuration, events: Vec<ObjectEv
         // Only a sequencer distinguishes a store's retry from a second, equal change.
         let (is_unique, body) = (event.sequencer.is_some(), encode(&Payload::Event(event)));
         let deduplication_id = is_unique.then(|| hash(&body));
-        (!deliveries.is_empty()).then_some(NewMessage { body, hops: 0, deduplication_id, origin: None, deliveries })
+        (!deliveries.is_empty()).then_some(NewMessage {
+            body,
+            lineage: Lineage::NONE,
+            deduplication_id,
+            origin: None,
+            deliveries,
+        })
     };
     events.into_iter().filter_map(message).collect()
 }
@@ -74,5 +81,11 @@ pub(crate) fn test_message(bucket: &str, configuration: &Configuration) -> Optio
     rules.dedup_by_key(|rule| rule.destination.clone());
     let deliveries = Vec::from_iter(rules.into_iter().map(Some).map(delivery));
     let body = encode(&Payload::Test { bucket: bucket.to_owned() });
-    (!deliveries.is_empty()).then_some(NewMessage { body, hops: 0, deduplication_id: None, origin: None, deliveries })
+    (!deliveries.is_empty()).then_some(NewMessage {
+        body,
+        lineage: Lineage::NONE,
+        deduplication_id: None,
+        origin: None,
+        deliveries,
+    })
 }

@@ -35,8 +35,6 @@ pub fn start_jobs(jobs: &mut Jobs, messaging: &mut Messaging, buckets: Arc<dyn B
     let poller = polling::Poller::new(messages.clone(), buckets);
     let failing = monitor::FailingPolls::new(messages.environment.clone());
     jobs.monitor(failing.clone());
-    jobs.run_controller(polling::PollController { poller, metrics: metrics.clone(), failing });
-    // The alert sees the first increase only if the series exists before it.
-    metrics.deliveries.get_or_create(&metrics::OutcomeLabel { outcome: "dropped" }).inc_by(0);
-    messaging.add_handler(Arc::new(delivery::Deliverer { messages, metrics }));
+    jobs.run_controller(polling::PollController { poller, metrics, failing });
+    messaging.add_handler(Arc::new(delivery::Deliverer { messages }));
 }

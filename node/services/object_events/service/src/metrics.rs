@@ -12,7 +12,6 @@ pub(crate) struct OutcomeLabel {
 
 stator_environment::metrics! {
     pub(crate) struct Metrics in "stator_object_events" {
-        pub deliveries: Family<OutcomeLabel, Counter> => "Attempts to deliver an event of a bucket, by outcome",
         pub polls: Family<OutcomeLabel, Counter> => "Periodic listings of buckets, by outcome",
     }
 }

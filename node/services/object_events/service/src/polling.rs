@@ -17,7 +17,7 @@ use stator_cluster::Deadline;
 use stator_environment::{Bucket, Buckets, Object};
 use stator_format::{FormatError, decode};
 use stator_jobs::Job;
-use stator_messages::{BATCH_MAX, Commit, EntityId, Refusal};
+use stator_messages::{BATCH_MAX, Commit, EntityId, Priority, Refusal};
 use stator_messaging::{Messages, MessagesError};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -276,7 +276,9 @@ impl Poller {
         if summary != snapshot.summary {
             (commit.create, commit.state_version) = (Some(SETTINGS), snapshot.state_version);
             // The summary alone is small, and must be able to report that the quota is used up.
-            commit.is_exempt_from_quota = commit.states.is_empty() && commit.messages.is_empty();
+            if commit.states.is_empty() && commit.messages.is_empty() {
+                commit.priority = Priority::Exempt;
+            }
             commit.states.push((SUMMARY_ROW, Some(encode(&summary))));
             self.messages.commit(entity, commit, self.deadline()).await?;
             (snapshot.state_version, snapshot.summary) = (snapshot.state_version + 1, summary);

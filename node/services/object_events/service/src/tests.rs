@@ -18,7 +18,7 @@ use stator_cluster::{
 use stator_environment::{BoxFuture, Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
 use stator_jobs::WorkSource;
 use stator_messages::{Commit, EntityId};
-use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Settings, Target};
+use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender, Settings};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
@@ -84,9 +84,10 @@ impl Objects for Shared {
     }
 }
 
-impl Target for Shared {
+impl stator_messaging::AnyTarget for Shared {
     fn send<'a>(
         &'a self,
+        _: &'a stator_messaging::Messages,
         _: &'a str,
         _: &'a Sender,
         all: Vec<Envelope>,
@@ -125,7 +126,7 @@ impl Fixture {
         let external = Shared(Arc::new(Mutex::new(External { objects, is_folder, ..External::default() })));
         let shared = Arc::new(external.clone());
         let nodes = TestNodes::start(3, move |jobs, registry| {
-            let mut messaging = Messaging::new(jobs, &Settings { quota_bytes, ..Settings::default() });
+            let mut messaging = Messaging::new(jobs, &Settings { quota_bytes, ..Settings::default() }, registry);
             messaging.add_target("sqs", shared.clone());
             crate::start_jobs(jobs, &mut messaging, shared.clone(), registry);
             let poller = Poller::new(messaging.messages.clone(), shared.clone());
@@ -363,8 +364,9 @@ fn delivery_is_stored_once_after_a_lost_reply_and_dropped_after_a_denial() {
             fixture.poll(unconfirmed).await.expect("the poll should succeed");
             assert_eq!(fixture.take_events().await, Vec::from_iter(expected));
         }
-        let count =
-            |outcome| fixture.nodes.metric(&format!("stator_object_events_deliveries_total{{outcome=\"{outcome}"));
-        assert_eq!(["retried", "delivered", "dropped"].map(count), [1.0; 3]);
+        let count = |outcome| {
+            fixture.nodes.metric(&format!("stator_messages_deliveries_total{{kind=\"bucket\",outcome=\"{outcome}"))
+        };
+        assert_eq!(["retried", "delivered", "discarded"].map(count), [1.0; 3]);
     });
 }

@@ -5,10 +5,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::hashed_uuid;
 use stator_commands::messages::EntityState;
-use stator_eventbridge_model::delivery::Failure;
 use stator_format::{FormatError, Record, decode};
-use stator_item::Token;
-use stator_messages::{Commit, DeliveryId, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settings};
+use stator_item::{Lineage, Token};
+use stator_messages::{Commit, DeliveryId, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settings, retry::Failure};
 use stator_messaging::Kind;
 
 /// Each schedule is a concurrency key of its own, so a node runs up to four times `concurrency` of them at once. That
@@ -76,7 +75,7 @@ pub(crate) fn encode(record: &impl Record) -> Bytes {
 /// Returns a message with one pushed delivery.
 pub(crate) fn message(body: Bytes, address: Option<Bytes>, due: DueTime) -> NewMessage {
     let delivery = NewDelivery { mode: Mode::Push, target: address.clone().unwrap_or_default(), group: address, due };
-    NewMessage { body, hops: 0, deduplication_id: None, origin: None, deliveries: vec![delivery] }
+    NewMessage { body, lineage: Lineage::NONE, deduplication_id: None, origin: None, deliveries: vec![delivery] }
 }
 
 /// Returns the time by which all runs of a schedule follow their scheduled times. Being constant keeps them in order.

@@ -21,9 +21,10 @@ const PAST: &str = "at(2020-01-01T00:00:00)";
 #[derive(Default)]
 struct Queues(Mutex<Vec<Envelope>>, Mutex<bool>);
 
-impl stator_messaging::Target for Queues {
+impl stator_messaging::AnyTarget for Queues {
     fn send<'a>(
         &'a self,
+        _: &'a stator_messaging::Messages,
         arn: &'a str,
         _: &'a Sender,
         all: Vec<Envelope>,
@@ -50,7 +51,7 @@ impl Fixture {
         let queues = Arc::new(Queues::default());
         let target = queues.clone();
         let nodes = TestNodes::start(3, move |jobs, registry| {
-            let mut messaging = Messaging::new(jobs, &Settings::default());
+            let mut messaging = Messaging::new(jobs, &Settings::default(), registry);
             messaging.add_target("sqs", target.clone());
             crate::start_jobs(jobs, &mut messaging, registry);
             let messages = messaging.messages.clone();

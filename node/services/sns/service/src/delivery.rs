@@ -1,9 +1,5 @@
 //! Pushes the due deliveries of topics and HTTP subscriptions.
-//!
-//! As in AWS, a message that its receiver can never accept (deleted, denied, invalid) goes to the subscription's
-//! dead-letter queue at once, or is discarded. A receiver that is full or unavailable gets it again.
 
-mod memory;
 mod recipient;
 mod webhook;
 
@@ -11,20 +7,19 @@ pub use webhook::HttpClient;
 
 use crate::{
     Settings,
-    entities::{self, Attempt, Payload, Route, TOPIC_BYTES_MAX, WEBHOOK},
-    metrics::{DeliveryLabels, Metrics},
+    entities::{self, Attempt, Payload, Route, WEBHOOK},
 };
-use prometheus_client::registry::Registry;
 use recipient::{Destination, Recipient};
 use stator_catalog::Catalog;
-use stator_changelog::HOPS_MAX;
 use stator_cluster::Deadline;
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, FairPool};
 use stator_item::NodeId;
-use stator_messages::{Action, Append, DueTime, EntityId, NewMessage, Settlement, Stored};
+use stator_messages::{
+    Action, Append, Appended, EntityId, NewMessage, Settlement,
+    retry::{ErrorCode, Failure},
+};
 use stator_messaging::{
-    Batch, Definition, EntityHandler, Kind, Messages, Messaging, SendError, SendResults, Sender, Targets, retry_delay,
-    send_results, stop_after_refusals,
+    Batch, Definition, EntityHandler, Envelope, Kind, Messages, MessagesError, Messaging, SendError, Sender, Targets,
 };
 use stator_sns_model::{
     api::attributes::dead_letter_queue,
@@ -68,24 +63,15 @@ pub(crate) struct Deliverer {
     messages: Messages,
     settings: Settings,
     node: NodeId,
-    metrics: Metrics,
-    /// The size from which a topic gives up old deliveries, so that one subscriber cannot block its publishers.
-    backlog_bytes_max: u64,
     pacer: webhook::Pacer,
-    request_memory: memory::RequestMemory,
+    /// The memory of the HTTP requests in flight, by subscription.
+    request_memory: FairPool,
 }
 
 impl Deliverer {
-    pub fn new(node: NodeId, messaging: &Messaging, settings: &Settings, registry: &mut Registry) -> Deliverer {
-        Deliverer {
-            messages: messaging.messages.clone(),
-            settings: settings.clone(),
-            node,
-            metrics: Metrics::new(registry),
-            backlog_bytes_max: (TOPIC_BYTES_MAX / 2).min(messaging.settings.quota_bytes / 4),
-            pacer: webhook::Pacer::default(),
-            request_memory: memory::RequestMemory::default(),
-        }
+    pub fn new(node: NodeId, messaging: &Messaging, settings: &Settings) -> Deliverer {
+        let (pacer, request_memory) = (webhook::Pacer::default(), FairPool::new(webhook::MEMORY_BYTES));
+        Deliverer { messages: messaging.messages.clone(), settings: settings.clone(), node, pacer, request_memory }
     }
 
     /// Returns the settlements of a batch, or `None` to retry it.
@@ -106,157 +92,77 @@ impl Deliverer {
         let Some((subscription, topic)) = found else { return Some(batch.settle_all(&Action::Delete)) };
         let recipient = Arc::new(Recipient::new(&catalog, (topic, subscription), &self.settings, self.node)?);
 
-        let subscription = &recipient.subscription;
-        let sent = match route {
-            Route::Webhook(_, attempt) => {
-                let payload = (payloads.into_iter().next()?, first.message.body.len());
-                let action = self.call_webhook(&recipient, payload, attempt).await?;
-                return Some(batch.settle_all(&action));
-            }
-            Route::DeadLetter(_) => match dead_letter_queue(subscription) {
-                Some(arn) => {
-                    self.send(batch, payloads, (&recipient, Destination::DeadLetterQueue), &arn, targets).await
-                }
-                None => Err(SendError::NotFound),
-            },
-            _ if subscription.protocol.is_http() => self.hand_over(batch, subscription.id).await,
-            _ => {
-                self.send(batch, payloads, (&recipient, Destination::Endpoint), &subscription.endpoint.0, targets).await
-            }
+        let (topic, subscription) = (&recipient.topic, &recipient.subscription);
+        let (queue, is_dead_letter) = (dead_letter_queue(subscription), matches!(route, Route::DeadLetter(_)));
+        let arn = match &queue {
+            _ if !is_dead_letter && !subscription.protocol.is_http() => &subscription.endpoint.0,
+            Some(queue) if is_dead_letter => queue,
+            // This names no target. A URL must not be logged, because it may have a password.
+            _ => &recipient.subscription_arn,
         };
-        Some(self.settle(batch, (&recipient, route), sent).await)
+        let sender = Sender::service(&catalog, SERVICE_PRINCIPAL, &recipient.topic_arn);
+        let target = stator_messaging::Route {
+            is_dead_letter,
+            backlog_age_min: Some(BACKLOG_AGE_MIN),
+            dead_letter: &|_| queue.as_ref().map(|_| entities::encode(&Route::DeadLetter(subscription.id))),
+            is_current: Some(&|fresh| {
+                let current = fresh.section::<Topics>().with_id(topic.id);
+                current.and_then(|topic| topic.subscriptions.get(&subscription.id)) == Some(subscription)
+            }),
+            ..stator_messaging::Route::new((entities::TOPIC.name, &topic.name), arn, sender)
+        };
+        if let Route::Webhook(_, attempt) = route {
+            let payload = (payloads.into_iter().next()?, first.message.body.len());
+            return Some(batch.settle_all(&self.call_webhook((targets, &target), &recipient, payload, attempt).await?));
+        }
+        if is_dead_letter && queue.is_none() {
+            return Some(targets.settle(batch, &target, Err(SendError::NotFound)).await);
+        }
+        if is_dead_letter || !subscription.protocol.is_http() {
+            let destination = if is_dead_letter { Destination::DeadLetterQueue } else { Destination::Endpoint };
+            let envelopes = self.envelopes(batch, payloads, &recipient, destination).await?;
+            return Some(targets.deliver(batch, &target, envelopes).await);
+        }
+        Some(match self.hand_over(batch, subscription.id).await {
+            Ok(appended) if !appended.contains(&Appended::TooOld) => batch.settle_all(&Action::Delete),
+            Ok(_) => targets.settle(batch, &target, Err(SendError::Unavailable("the message is too old".into()))).await,
+            Err(error) => targets.settle(batch, &target, Err(error.into())).await,
+        })
     }
 
-    /// Sends the first deliveries of a batch to a queue or a function, in the name of the topic.
-    async fn send(
+    /// Renders the first deliveries of a batch for a queue or a function. Returns `None` if the node is stopping.
+    async fn envelopes(
         &self,
         batch: &Batch,
         payloads: Vec<Payload>,
-        (recipient, destination): (&Arc<Recipient>, Destination),
-        arn: &str,
-        targets: &Targets,
-    ) -> Result<SendResults, SendError> {
-        let unavailable = |reason: &str| SendError::Unavailable(reason.to_owned());
+        recipient: &Arc<Recipient>,
+        destination: Destination,
+    ) -> Option<Vec<Result<Envelope, Failure>>> {
         let numbers: Vec<u64> = batch.deliveries.iter().map(|stored| stored.delivery.message).collect();
-        let render = move |recipient: &Recipient| -> Vec<_> {
+        let render = move |recipient: &Recipient| {
             let count_max = if recipient.is_raw() { usize::MAX } else { SIGNATURES_MAX };
             let numbered = payloads.into_iter().zip(numbers).take(count_max);
-            numbered.map(|(payload, number)| recipient.envelope(payload, number, destination)).collect()
+            let all = numbered.map(|(payload, number)| match recipient.envelope(payload, number, destination) {
+                Ok(envelope) if envelope.body.len() > BODY_BYTES_MAX => Err("the notification is too large".to_owned()),
+                rendered => rendered,
+            });
+            all.map(|one| one.map_err(|reason| Failure::new(ErrorCode::InvalidParameter, &reason))).collect()
         };
-        let rendered = self.render(recipient, render).await.ok_or_else(|| unavailable("the node is stopping"))?;
-        let checked = stop_after_refusals(batch.deliveries.iter().zip(rendered).map(|(stored, envelope)| {
-            let mut envelope = envelope?;
-            if destination == Destination::Endpoint {
-                check_hops(stored)?;
-            }
-            if envelope.body.len() > BODY_BYTES_MAX {
-                return Err("the notification is too large".to_owned());
-            }
-            (envelope.hops, envelope.origin) = (stored.message.hops.saturating_add(1), batch.origin(stored));
-            Ok(envelope)
-        }));
-        let mut envelopes = Vec::new();
-        let results: SendResults = checked.into_iter().map(|one| one.map(|valid| envelopes.push(valid))).collect();
-        if envelopes.is_empty() {
-            return Ok(results);
-        }
-        let sender = Sender::service(&self.messages.tables.catalog(), SERVICE_PRINCIPAL, &recipient.topic_arn);
-        let mut sent = targets.send(arn, &sender, envelopes.clone(), self.deadline()).await;
-        // A denial gives the messages up, so it must not come from a policy that has since been changed.
-        if let Err(SendError::Denied(_)) = sent {
-            let fresh = self.messages.tables.fresh(self.deadline()).await;
-            fresh.ok_or_else(|| unavailable("the catalog's leader did not answer"))?;
-            sent = targets.send(arn, &sender, envelopes, self.deadline()).await;
-        }
-        let mut sent = sent?.into_iter();
-        Ok(results.into_iter().map_while(|one| if one.is_ok() { sent.next() } else { Some(one) }).collect())
+        self.render(recipient, render).await
     }
 
     /// Moves a batch from the topic to the entity of an HTTP subscription.
-    async fn hand_over(&self, batch: &Batch, subscription: Id) -> Result<SendResults, SendError> {
+    async fn hand_over(&self, batch: &Batch, subscription: Id) -> Result<Vec<Appended>, MessagesError> {
         let messages = batch.deliveries.iter().map(|stored| NewMessage {
             body: stored.message.body.clone(),
-            hops: stored.message.hops,
+            lineage: stored.message.lineage,
             deduplication_id: None,
             origin: batch.origin(stored),
             deliveries: vec![Route::Webhook(subscription, Attempt::default()).delivery()],
         });
         let settings = Some(entities::webhook_settings());
         let append = Append { settings, settings_version: None, messages: messages.collect() };
-        Ok(send_results(&self.messages.append(entities::entity(WEBHOOK, subscription), append, self.deadline()).await?))
-    }
-
-    /// Turns the results of a batch into its settlements.
-    async fn settle(
-        &self,
-        batch: &Batch,
-        (recipient, route): (&Recipient, Route),
-        sent: Result<SendResults, SendError>,
-    ) -> Vec<Settlement> {
-        // A delivery with `None` is retried.
-        let mut results: Vec<Option<Result<(), String>>> = match sent {
-            Ok(results) => results.into_iter().map(Some).collect(),
-            Err(SendError::Unavailable(reason)) => {
-                let subscription = &recipient.subscription_arn;
-                tracing::warn!(subscription, reason, "cannot deliver the messages of a topic; will retry");
-                let is_old = |stored: &Stored| batch.age(stored) >= BACKLOG_AGE_MIN;
-                let must_make_room = batch.deliveries.iter().any(is_old) && self.has_large_backlog(batch).await;
-                let must_give_up = |stored: &Stored| batch.is_too_old(stored) || (must_make_room && is_old(stored));
-                batch.deliveries.iter().map(|stored| must_give_up(stored).then(|| Err(reason.clone()))).collect()
-            }
-            Err(error) => vec![Some(Err(error.to_string())); batch.deliveries.len()],
-        };
-        let has_failure = results.iter().any(|result| matches!(result, Some(Err(_))));
-        let may_be_stale = has_failure && !self.is_current(recipient).await;
-        if may_be_stale {
-            results.resize(batch.deliveries.len(), None);
-        }
-        let is_dead_letter = matches!(route, Route::DeadLetter(_));
-        let settlements = batch.deliveries.iter().zip(results).map(|(stored, result)| {
-            let action = match result {
-                Some(Ok(())) => {
-                    if is_dead_letter {
-                        self.count(recipient, "dead_lettered", 1);
-                    } else if !recipient.subscription.protocol.is_http() {
-                        self.count(recipient, "delivered", 1);
-                    }
-                    Action::Delete
-                }
-                Some(Err(reason)) if !may_be_stale => self.give_up(recipient, !is_dead_letter, &reason),
-                Some(Err(_)) | None => {
-                    self.count(recipient, "retried", 1);
-                    Action::Reschedule(DueTime::After(retry_delay(stored.delivery.attempts).as_millis() as u64))
-                }
-            };
-            Settlement { receipt: stored.receipt(), action }
-        });
-        settlements.collect()
-    }
-
-    /// Returns whether the catalog's leader confirms the attributes of a subscription. Giving a message up is final, so
-    /// it must not ignore a new dead-letter queue.
-    async fn is_current(&self, recipient: &Recipient) -> bool {
-        let Some(catalog) = self.messages.tables.fresh(self.deadline()).await else { return false };
-        let topic = catalog.section::<Topics>().with_id(recipient.topic.id);
-        topic.and_then(|topic| topic.subscriptions.get(&recipient.subscription.id)) == Some(&recipient.subscription)
-    }
-
-    /// Returns whether the entity of a batch must make room for newer messages.
-    async fn has_large_backlog(&self, batch: &Batch) -> bool {
-        let state = self.messages.read(batch.entity, Vec::new(), self.deadline()).await;
-        state.ok().flatten().is_some_and(|state| state.header.counts.bytes > self.backlog_bytes_max)
-    }
-
-    /// Returns the action for a message that will not be delivered.
-    fn give_up(&self, recipient: &Recipient, may_dead_letter: bool, reason: &str) -> Action {
-        let subscription = &recipient.subscription_arn;
-        if may_dead_letter && dead_letter_queue(&recipient.subscription).is_some() {
-            tracing::warn!(subscription, reason, "cannot deliver a message, so it goes to the dead-letter queue");
-            return dead_letter(recipient);
-        }
-        tracing::warn!(subscription, reason, "cannot deliver a message of a topic, so it is discarded");
-        self.count(recipient, "discarded", 1);
-        Action::Delete
+        self.messages.append(entities::entity(WEBHOOK, subscription), append, self.deadline()).await
     }
 
     /// Runs `render`, on another thread if it signs, because an RSA signature takes about a millisecond.
@@ -272,24 +178,9 @@ impl Deliverer {
         self.messages.environment.blocking(move || render(&recipient)).await
     }
 
-    fn count(&self, recipient: &Recipient, outcome: &'static str, count: usize) {
-        let labels = DeliveryLabels { protocol: recipient.subscription.protocol.name(), outcome };
-        self.metrics.deliveries.get_or_create(&labels).inc_by(count as u64);
-    }
-
     fn deadline(&self) -> Deadline {
         self.messages.deadline(REQUEST_TIMEOUT)
     }
-}
-
-/// Returns the action that moves a message to the dead-letter queue that its subscription has at the next attempt.
-fn dead_letter(recipient: &Recipient) -> Action {
-    Action::Redirect(entities::encode(&Route::DeadLetter(recipient.subscription.id)))
-}
-
-fn check_hops(stored: &Stored) -> Result<(), String> {
-    let reason = || format!("the message has passed {HOPS_MAX} functions and services, and is probably in a loop");
-    (stored.message.hops < HOPS_MAX).then_some(()).ok_or_else(reason)
 }
 
 /// Decodes a stored record. Only a newer release can have written one that fails, so the caller retries it.

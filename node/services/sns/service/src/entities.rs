@@ -2,8 +2,6 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_aws::arn::Owner;
-use stator_catalog::Catalog;
 use stator_format::Record;
 use stator_item::{Token, Uuid};
 use stator_messages::{DueTime, EntityId, Mode, NewDelivery, Settings};
@@ -132,8 +130,4 @@ pub(crate) fn message_id(topic: &Topic, id: Option<u128>, number: u64) -> Uuid {
 /// Returns a UUID that depends only on its arguments.
 pub(crate) fn derived_id(resource: Id, number: u128) -> Uuid {
     Uuid::hashed(xxh3_128(&[resource.0, number].map(u128::to_be_bytes).concat()))
-}
-
-pub(crate) fn owner_of(catalog: &Catalog) -> Option<Owner> {
-    catalog.identity().map(|identity| Owner::new(&identity.region, &identity.account_id))
 }

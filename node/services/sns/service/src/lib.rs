@@ -11,7 +11,6 @@
 mod delivery;
 mod entities;
 pub mod handler;
-mod metrics;
 mod publisher;
 mod signing;
 mod target;
@@ -23,7 +22,6 @@ pub use signing::{Signer, SigningKey};
 pub use stator_sns_model::api::hosts::{AllowedHosts, HostPattern};
 
 use delivery::{Deliverer, Pusher};
-use prometheus_client::registry::Registry;
 use stator_jobs::Jobs;
 use stator_messaging::Messaging;
 use std::sync::Arc;
@@ -44,11 +42,11 @@ pub struct Settings {
 }
 
 /// Registers the handlers of topics and HTTP subscriptions, and the target for the ARNs of topics.
-pub fn start_jobs(jobs: &Jobs, messaging: &mut Messaging, settings: &Settings, registry: &mut Registry) {
-    let deliverer = Arc::new(Deliverer::new(jobs.node.id(), messaging, settings, registry));
+pub fn start_jobs(jobs: &Jobs, messaging: &mut Messaging, settings: &Settings) {
+    let deliverer = Arc::new(Deliverer::new(jobs.node.id(), messaging, settings));
     for kind in [entities::TOPIC, entities::WEBHOOK] {
         messaging.add_handler(Arc::new(Pusher { kind, deliverer: deliverer.clone() }));
     }
     let publisher = publisher::Publisher::new(messaging.messages.clone());
-    messaging.add_target("sns", Arc::new(target::TopicTarget(publisher)));
+    messaging.add_target("sns", Arc::new(publisher));
 }

@@ -3,11 +3,14 @@
 use crate::entities::{self, Payload, Route, TOPIC};
 use parking_lot::Mutex;
 use stator_cluster::Deadline;
+use stator_environment::Holder;
+use stator_item::Lineage;
 use stator_messages::{Append, Appended, NewDelivery, NewMessage, Origin, Refusal};
 use stator_messaging::{Messages, MessagesError};
+use stator_patterns::Budget;
 use stator_sns_model::{
     api::{
-        filter::{Budget, FilterInput, FilterPolicy},
+        filter::{FilterInput, FilterPolicy},
         message::Message,
     },
     state::{Id, Protocol, Topic},
@@ -16,8 +19,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// The most topics whose parsed filter policies a node keeps.
 const CACHED_TOPICS_MAX: usize = 1_000;
-/// The comparisons with filter policies that one write may take on an async worker.
-pub(crate) const INLINE_BUDGET: Budget = Budget(100_000);
 
 /// The error for a message whose filter policies could not be evaluated before the deadline.
 pub(crate) struct Overloaded;
@@ -32,7 +33,7 @@ pub(crate) struct Publication {
     pub id: Option<u128>,
     pub message: Message,
     pub trace_id: Option<String>,
-    pub hops: u8,
+    pub lineage: Lineage,
     pub origin: Option<Origin>,
 }
 
@@ -83,13 +84,14 @@ impl Publisher {
         budget: &mut Budget,
         deadline: Deadline,
     ) -> Result<Option<NewMessage>, Overloaded> {
-        let Publication { id, message, trace_id, hops, origin } = publication;
+        let Publication { id, message, trace_id, lineage, origin } = publication;
         let subscribers = self.subscribers(topic);
         let (mut deliveries, message) = match subscribers.deliveries(&message, budget) {
             Some(deliveries) => (deliveries, message),
             None => {
-                let job = move || Some((subscribers.deliveries(&message, &mut Budget(u64::MAX))?, message));
-                self.messages.offload(deadline, job).await.flatten().ok_or(Overloaded)?
+                let job =
+                    move || Some((subscribers.deliveries(&message, &mut Budget { ..Budget::UNLIMITED })?, message));
+                self.messages.offload(Holder::of(&topic.id.0), deadline, job).await.flatten().ok_or(Overloaded)?
             }
         };
         let deduplication_id = message.deduplication_key(topic).map(Into::into);
@@ -104,7 +106,7 @@ impl Publisher {
             let topic_version = topic.version;
             entities::encode(&Payload { id, published_ms, topic_version, trace_id, message: Some(message) })
         };
-        Ok(Some(NewMessage { body, hops, deduplication_id, origin, deliveries }))
+        Ok(Some(NewMessage { body, lineage, deduplication_id, origin, deliveries }))
     }
 
     /// Stores routed messages in one write. Returns `None`, without an effect, if a topic that may be stale is.

@@ -1,16 +1,15 @@
 //! Accepts the messages that other services send to a topic, such as the results of asynchronous invocations.
 
-use crate::{
-    entities,
-    publisher::{Freshness, INLINE_BUDGET, Overloaded, Publication, Publisher},
-};
+use crate::publisher::{Freshness, Overloaded, Publication, Publisher};
 use stator_aws::query::QueryError;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
-use stator_environment::BoxFuture;
+use stator_iam::owner_of;
 use stator_item::Uuid;
-use stator_messaging::{Envelope, SendError, SendResults, Sender, Target, send_results};
-use stator_policy::{Action, Keys, Kind, Policy};
+use stator_messages::NewMessage;
+use stator_messaging::{Envelope, Found, SendError, Sender, StoreResult, Target, send_results};
+use stator_patterns::Budget;
+use stator_policy::Action;
 use stator_sns_model::{
     api::{
         message::{self, Attribute, Message},
@@ -18,104 +17,51 @@ use stator_sns_model::{
     },
     state::{Topic, Topics},
 };
+use std::sync::Arc;
 
-const PUBLISH: Action<'static> = Action { service: "sns", name: "Publish" };
 /// The size of one write. A batch may need several, because each of its messages can have 1,000 deliveries.
 const CHUNK_BYTES_MAX: u64 = 1 << 20;
 
-pub(crate) struct TopicTarget(pub Publisher);
+impl Target for Publisher {
+    const ACTION: Action<'static> = Action { service: "sns", name: "Publish" };
+    type Resource = Arc<Topic>;
+    type Message = Publication;
 
-impl Target for TopicTarget {
-    fn send<'a>(
-        &'a self,
-        arn: &'a str,
-        sender: &'a Sender,
-        envelopes: Vec<Envelope>,
-        deadline: Deadline,
-    ) -> BoxFuture<'a, Result<SendResults, SendError>> {
-        Box::pin(async move {
-            let tables = &self.0.messages.tables;
-            let (mut catalog, mut freshness, mut results) = (tables.catalog(), Freshness::MayBeStale, Vec::new());
-            while let Some(rest) = envelopes.get(results.len()..).filter(|rest| !rest.is_empty()) {
-                let stored = match self.authorized(&catalog, arn, sender) {
-                    Ok(topic) => match self.store_first((topic, freshness), rest, deadline).await {
-                        // Return the results so far, so that the sender's retry does not filter those messages again.
-                        Err(_) if !results.is_empty() => break,
-                        stored => stored?,
-                    },
-                    Err(error) if freshness == Freshness::Fresh => return Err(error),
-                    Err(_) => None,
-                };
-                if let Some(stored) = stored {
-                    let has_refusal = stored.iter().any(Result::is_err);
-                    results.extend(stored);
-                    if has_refusal {
-                        break;
-                    }
-                    continue;
-                }
-                let unavailable = || SendError::Unavailable("the catalog's leader did not answer".to_owned());
-                (catalog, freshness) = (tables.fresh(deadline).await.ok_or_else(unavailable)?, Freshness::Fresh);
-            }
-            Ok(results)
-        })
-    }
-}
-
-impl TopicTarget {
-    fn authorized<'c>(&self, catalog: &'c Catalog, arn: &str, sender: &Sender) -> Result<&'c Topic, SendError> {
-        let name = entities::owner_of(catalog).and_then(|owner| names::topic_name("TopicArn", arn, &owner).ok());
-        let topic = name.and_then(|name| catalog.section::<Topics>().get(name)).ok_or(SendError::NotFound)?;
-        let parse = |document: &str| Policy::parse(document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all());
-        let policy = topic.policy.as_ref().map(|stored| parse(&stored.document));
-        let keys = Keys::default().with_resource_tags(&topic.tags);
-        let now_ms = self.0.messages.environment.clock.wall_ms();
-        sender.authorize(catalog, PUBLISH, (arn, policy.as_ref()), &keys, now_ms).map(|()| &**topic)
+    fn find(&self, catalog: &Catalog, arn: &str) -> Option<Arc<Topic>> {
+        catalog.section::<Topics>().get(names::topic_name("TopicArn", arn, &owner_of(catalog)).ok()?).cloned()
     }
 
-    /// Stores as many of the envelopes as fit in one write, and returns their results. Returns `None`, without an
-    /// effect, if the results need a fresh catalog.
-    async fn store_first(
-        &self,
-        (topic, freshness): (&Topic, Freshness),
-        envelopes: &[Envelope],
-        deadline: Deadline,
-    ) -> Result<Option<SendResults>, SendError> {
-        let (mut messages, mut bytes, mut budget) = (Vec::new(), 0, INLINE_BUDGET);
-        // The result of each envelope, or `None` if the write decides it.
-        let mut results = Vec::new();
+    fn check(&self, topic: &Arc<Topic>, _: &Sender, envelope: &Envelope) -> Result<Publication, String> {
+        publication(topic, envelope)
+    }
+
+    async fn store(&self, found: Found<'_, Arc<Topic>>, all: Vec<Publication>, by: Deadline) -> StoreResult {
+        let (mut messages, mut is_stored, mut bytes, mut budget) = (Vec::new(), Vec::new(), 0, Budget::INLINE);
         // Write after half of the remaining time, because all filters may take longer than the deadline allows.
-        let clock = &self.0.messages.environment.clock;
-        let write_at = deadline.0 - deadline.0.saturating_sub(clock.elapsed()) / 2;
-        for envelope in envelopes {
-            let overloaded = |Overloaded| SendError::Unavailable(Overloaded::MESSAGE.to_owned());
-            let routed = match publication(topic, envelope) {
-                // The sender must settle a refusal before a later message is stored.
-                Ok(_) if matches!(results.last(), Some(Some(Err(_)))) => break,
-                Ok(new) => Ok(self.0.route(topic, new, &mut budget, deadline).await.map_err(overloaded)?),
-                Err(reason) => Err(reason),
-            };
-            match routed {
-                Ok(Some(message)) => {
-                    bytes += message.bytes();
-                    if bytes > CHUNK_BYTES_MAX && !messages.is_empty() {
-                        break;
-                    }
-                    messages.push(message);
-                    results.push(None);
-                }
-                Ok(None) => results.push(Some(Ok(()))),
-                Err(reason) => results.push(Some(Err(reason))),
+        let clock = &self.messages.environment.clock;
+        let write_at = by.0 - by.0.saturating_sub(clock.elapsed()) / 2;
+        for publication in all {
+            let routed = self.route(found.resource, publication, &mut budget, by).await;
+            let routed = routed.map_err(|Overloaded| SendError::Unavailable(Overloaded::MESSAGE.to_owned()))?;
+            bytes += routed.as_ref().map_or(0, NewMessage::bytes);
+            if bytes > CHUNK_BYTES_MAX && !messages.is_empty() {
+                break;
             }
+            is_stored.push(routed.is_some());
+            messages.extend(routed);
             if clock.elapsed() >= write_at {
                 break;
             }
         }
-        let Some(appended) = self.0.append((topic, freshness), messages, deadline).await? else { return Ok(None) };
+        let freshness = if found.is_fresh { Freshness::Fresh } else { Freshness::MayBeStale };
+        let Some(appended) = self.append((found.resource, freshness), messages, by).await? else { return Ok(None) };
         let mut written = send_results(&appended).into_iter();
-        let missing = || SendError::Unavailable("the topic did not answer for every message".to_owned());
-        let results = results.into_iter().map(|result| result.or_else(|| written.next()).ok_or_else(missing));
-        results.collect::<Result<_, _>>().map(Some)
+        Ok(Some(
+            is_stored
+                .into_iter()
+                .map_while(|is_stored| if is_stored { written.next() } else { Some(Ok(())) })
+                .collect(),
+        ))
     }
 }
 
@@ -132,5 +78,5 @@ fn publication(topic: &Topic, envelope: &Envelope) -> Result<Publication, String
     let message = Message { text, attributes, group, deduplication_id, ..Message::default() };
     message.check(topic).map_err(|QueryError(error)| error.message.unwrap_or_default())?;
     let (trace_id, origin) = (envelope.trace_id.clone(), envelope.origin.clone());
-    Ok(Publication { id: Some(envelope.id), message, trace_id, hops: envelope.hops, origin })
+    Ok(Publication { id: Some(envelope.id), message, trace_id, lineage: envelope.lineage, origin })
 }

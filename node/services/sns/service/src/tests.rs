@@ -5,12 +5,12 @@ mod fixture;
 use crate::{
     entities::{self, Attempt, Payload, Route},
     publisher::Publisher,
-    target::TopicTarget,
 };
 use fixture::{Cluster, arn, element};
-use stator_changelog::HOPS_MAX;
+use stator_environment::Holder;
+use stator_item::{Lineage, lineage::VISITS_MAX};
 use stator_messages::{DELIVERIES_MAX, NewMessage, Origin, WRITE_BYTES_MAX};
-use stator_messaging::{Envelope, SendError, Sender, Target};
+use stator_messaging::{AnyTarget, Envelope, SendError, Sender};
 use stator_sns_model::{
     api::message::{MESSAGE_BYTES_MAX, Message},
     state::{Id, SUBSCRIPTIONS_MAX},
@@ -34,7 +34,7 @@ fn stored_records_keep_their_encodings() {
 fn largest_batch_for_the_most_subscriptions_fits_in_one_write() {
     let deliveries = vec![Route::Subscription(Id(u128::MAX)).delivery(); SUBSCRIPTIONS_MAX];
     let body = vec![0; MESSAGE_BYTES_MAX / 10 + (16 << 10)].into();
-    let message = NewMessage { body, hops: 0, deduplication_id: None, origin: None, deliveries };
+    let message = NewMessage { body, lineage: Lineage::NONE, deduplication_id: None, origin: None, deliveries };
     assert!(10 * message.bytes() <= WRITE_BYTES_MAX && 10 * message.deliveries.len() <= DELIVERIES_MAX);
 }
 
@@ -120,7 +120,7 @@ fn full_denied_and_deleted_subscribers_do_not_delay_a_healthy_one() {
         assert!(element(&peeked, "OldestAgeSeconds").parse::<u64>().unwrap() >= 150);
         queues.errors.lock().clear();
         assert_eq!(queues.bodies("full", 2).await, ["1", "2"]);
-        assert_eq!(cluster.deliveries("sqs", "dead_lettered"), 4);
+        assert_eq!(cluster.deliveries("dead_lettered"), 4);
     });
 }
 
@@ -192,44 +192,49 @@ fn webhook_is_never_called_at_an_unlisted_host_or_a_private_address() {
             cluster.api(1).call("Subscribe", &[("Protocol", "http"), ("Endpoint", "http://10.0.0.1/a")]).await;
         assert!(refusal.unwrap_err().contains("--webhook-hosts"));
         cluster.api(1).subscribe("http", "http://private.example/a").await;
-        wait_until("the last attempt", async || cluster.deliveries("http", "discarded") == 1).await;
+        wait_until("the last attempt", async || cluster.deliveries("discarded") == 1).await;
         assert!(cluster.web.requests("/a").is_empty());
         assert!(cluster.queues.envelopes("dead").is_empty(), "a confirmation's token must not reach a queue");
     });
 }
 
 #[test]
-fn target_stores_a_repeated_batch_once_and_dead_letters_a_message_in_a_loop() {
+fn target_stores_a_repeated_batch_once_and_passes_even_a_long_lineage_on() {
     simulate(9, async {
         let cluster = Cluster::start(1).await;
         let (api, topic) = (cluster.api(1), arn("sns", "t"));
         api.subscribe("sqs", &arn("sqs", "a")).await;
-        let (target, created_ms) = (TopicTarget(Publisher::new(api.messages.clone())), api.messages.age_ms());
+        let (target, created_ms) = (Publisher::new(api.messages.clone()), api.messages.age_ms());
         // The large messages need two writes.
-        let bodies = [vec![0xff], b"loop".to_vec()].into_iter().chain(vec![vec![b'x'; 250_000]; 6]);
+        let bodies = [vec![0xff], b"small".to_vec()].into_iter().chain(vec![vec![b'x'; 250_000]; 6]);
         let batch: Vec<_> = (1..)
             .zip(bodies)
             .map(|(sequence, body)| Envelope {
-                hops: if body == b"loop" { HOPS_MAX } else { 3 },
+                lineage: stator_item::Lineage::of_loop("f", VISITS_MAX),
                 body: body.into(),
                 origin: Some(Origin { sender: "a function".into(), sequence, created_ms }),
                 ..Envelope::default()
             })
             .collect();
-        let refused = target.send(&topic, &Sender::trusted(), batch.clone(), api.messages.deadline(TIMEOUT)).await;
+        let refused =
+            target.send(&api.messages, &topic, &Sender::trusted(), batch.clone(), api.messages.deadline(TIMEOUT)).await;
         assert!(matches!(refused.unwrap()[..], [Err(_)]));
         for _ in 0..2 {
-            let results =
-                target.send(&topic, &Sender::trusted(), batch[1..].to_vec(), api.messages.deadline(TIMEOUT)).await;
+            let results = target
+                .send(&api.messages, &topic, &Sender::trusted(), batch[1..].to_vec(), api.messages.deadline(TIMEOUT))
+                .await;
             assert_eq!(results.unwrap().iter().filter(|result| result.is_ok()).count(), 7);
         }
         wait_until("an empty topic", async || api.undelivered().await == 0).await;
-        assert_eq!(cluster.queues.envelopes("a").iter().map(|one| one.hops).collect::<Vec<_>>(), [4; 6]);
-        assert_eq!(cluster.queues.bodies("dead", 1).await, ["loop"]);
+        assert_eq!(
+            cluster.queues.envelopes("a").iter().map(|one| one.lineage.length()).collect::<Vec<_>>(),
+            [VISITS_MAX; 7]
+        );
 
         let rule = Sender::service(&api.messages.tables.catalog(), "events.amazonaws.com", "a rule");
-        let send =
-            async |arn: &str| target.send(arn, &rule, batch[1..2].to_vec(), api.messages.deadline(TIMEOUT)).await;
+        let send = async |arn: &str| {
+            target.send(&api.messages, arn, &rule, batch[1..2].to_vec(), api.messages.deadline(TIMEOUT)).await
+        };
         assert!(matches!(send(&topic).await, Err(SendError::Denied(_))));
         // AddPermission also stores the default statement, which must not allow a rule.
         let permission =
@@ -255,14 +260,14 @@ fn only_expensive_filter_policies_wait_for_the_blocking_pool() {
             api.set(&subscription, "FilterPolicy", &format!(r#"{{"n": {:?}}}"#, Vec::from_iter(values))).await;
         }
         // Each message takes about 40,000 steps for each policy.
-        let body = format!(r#"{{"n": {:?}}}"#, [vec![0; 400], vec![100]].concat());
+        let body = format!(r#"{{"n": {:?}}}"#, [vec![0; 40_000], vec![100]].concat());
         let (target, envelope) =
-            (TopicTarget(Publisher::new(api.messages.clone())), Envelope { body: body.into(), ..Envelope::default() });
+            (Publisher::new(api.messages.clone()), Envelope { body: body.into(), ..Envelope::default() });
         let send = async |count: usize| {
             let (topic, deadline) = (arn("sns", "t"), api.messages.deadline(Duration::from_secs(10)));
-            target.send(&topic, &Sender::trusted(), vec![envelope.clone(); count], deadline).await
+            target.send(&api.messages, &topic, &Sender::trusted(), vec![envelope.clone(); count], deadline).await
         };
-        let busy = target.0.messages.offload_permit.acquire().await;
+        let busy = ["a", "b"].map(|other| target.messages.threads.try_take(Holder::of(other), 1));
         assert_eq!(send(1).await, Ok(vec![Ok(())]));
         assert!(matches!(send(2).await, Err(SendError::Unavailable(_))));
         drop(busy);
@@ -375,18 +380,19 @@ fn target_that_cannot_filter_a_batch_within_the_deadline_stores_its_first_messag
         let subscription = api.subscribe("sqs", &arn("sqs", "a")).await;
         api.set(&subscription, "FilterPolicyScope", "MessageBody").await;
         api.set(&subscription, "FilterPolicy", &format!(r#"{{"n": {:?}}}"#, Vec::from_iter(1..=100))).await;
-        // Each expensive message waits three seconds for the permit.
-        let permit = api.messages.offload_permit.clone();
+        // Each expensive message waits three seconds for a thread.
+        let threads = api.messages.threads.clone();
         tokio::spawn(async move {
-            while let Ok(_busy) = permit.acquire().await {
+            loop {
+                let _busy = [threads.take(Holder::of("a"), 1).await, threads.take(Holder::of("b"), 1).await];
                 tokio::time::sleep(Duration::from_secs(3)).await;
             }
         });
         let body = format!(r#"{{"n": {:?}}}"#, [vec![0; 400], vec![100]].concat());
         let batch = vec![Envelope { body: body.into(), ..Envelope::default() }; 100];
-        let target = TopicTarget(Publisher::new(api.messages.clone()));
+        let target = Publisher::new(api.messages.clone());
         let deadline = api.messages.deadline(Duration::from_secs(10));
-        let results = target.send(&arn("sns", "t"), &Sender::trusted(), batch, deadline).await.unwrap();
+        let results = target.send(&api.messages, &arn("sns", "t"), &Sender::trusted(), batch, deadline).await.unwrap();
         assert!((1..100).contains(&results.len()));
         assert_eq!(cluster.queues.bodies("a", results.len()).await.len(), results.len());
     });

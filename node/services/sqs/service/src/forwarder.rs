@@ -4,7 +4,7 @@ use crate::{entity, metrics::MoveMetrics, move_tasks::MoveTasks};
 use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_environment::BoxFuture;
-use stator_item::Uuid;
+use stator_item::{Lineage, Uuid};
 use stator_messages::{Action, Appended, EntityId, NewMessage, Settlement, Stored};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, Targets};
 use stator_sqs_model::{
@@ -90,11 +90,11 @@ impl Forwarder {
         let (too_old, current): (Vec<_>, Vec<_>) = waiting.partition(|stored| batch.is_too_old(stored));
         let new =
             current.into_iter().map(|stored| moved(batch, stored, queue, arrival)).collect::<Result<Vec<_>, _>>()?;
-        if let expired @ 1.. = too_old.len() {
-            tracing::warn!(queue = queue.name, expired, "dropping messages that could not enter a queue for 14 days");
-        }
+        let detail = format!("they could not enter the queue {} for 14 days", queue.name);
+        let source = queues.with_entity(batch.entity).map_or(&queue.name, |own| &own.name);
         let appended = entity::append(&self.messages, (&catalog, queue), new, deadline).await;
         let appended = appended.map_err(|error| format!("queue {}: {error}", queue.name))?;
+        self.messages.environment.discard(("queue", source), "unavailable", too_old.len() as u64, &detail);
         let count = appended.iter().filter(|one| matches!(one, Appended::Stored(_))).count() as u64;
         match arrival {
             Arrival::DeadLetter(_) => _ = self.metrics.dead_letters.inc_by(count),
@@ -135,21 +135,28 @@ fn moved(
     queue: &Queue,
     arrival: Arrival<'_>,
 ) -> Result<NewMessage, stator_format::FormatError> {
-    let (mut content, mut hops) = (Content::decode(&stored.message.body)?, stored.message.hops);
+    let (mut content, mut lineage) = (Content::decode(&stored.message.body)?, stored.message.lineage);
     let id = *content.id.get_or_insert_with(|| message_id(batch.entity, stored.delivery.message).0);
     content.sent_ms.get_or_insert(stored.message.created_ms);
     match arrival {
         Arrival::DeadLetter(info) => {
-            hops = hops.saturating_add(1);
+            // Two queues may be each other's dead-letter queue.
+            lineage = lineage.visit(&queue.lineage_name());
             content.dead_letter = Some(info.clone());
             if queue.is_fifo() {
                 (content.sent_ms, content.deduplication_id) = (None, Some(Uuid(id).to_string()));
             }
         }
         // A redriven message counts as a new one, so that a message from a loop can be processed after a fix.
-        Arrival::Redrive => (content.id, content.sent_ms, content.dead_letter, hops) = (None, None, None, 0),
+        Arrival::Redrive => {
+            (content.id, content.sent_ms, content.dead_letter, lineage) = (None, None, None, Lineage::NONE)
+        }
         Arrival::Return => {}
     }
     // The origin recognizes a repetition. A deduplication id would drop a message that returns within five minutes.
-    Ok(NewMessage { deduplication_id: None, origin: batch.origin(stored), ..content.to_new_message(queue, None, hops) })
+    Ok(NewMessage {
+        deduplication_id: None,
+        origin: batch.origin(stored),
+        ..content.to_new_message(queue, None, lineage)
+    })
 }

@@ -25,5 +25,5 @@ pub fn start_jobs(messaging: &mut Messaging, registry: &mut Registry) {
     let (messages, metrics) = (messaging.messages.clone(), metrics::MoveMetrics::new(registry));
     messaging.add_handler(Arc::new(forwarder::Forwarder { messages: messages.clone(), metrics }));
     messaging.add_handler(Arc::new(move_tasks::MoveTaskRunner(messages.clone())));
-    messaging.add_target("sqs", Arc::new(target::QueueTarget::new(messages)));
+    messaging.add_target("sqs", Arc::new(target::QueueTarget(messages)));
 }

@@ -4,24 +4,21 @@
 //! the task receives messages and redirects them to their destination, so the [forwarder](crate::forwarder) moves them.
 //! If its node dies in between, the messages reappear and a later tick takes them. Only the count can be too low.
 
-use crate::{
-    handler::action,
-    target::{TagKeys, parse_policy},
-};
+use crate::handler::action;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_iam::StoredCaller;
-use stator_item::Token;
+use stator_item::{Lineage, Token};
 use stator_messages::{
-    Action, BATCH_MAX, Commit, DueTime, EntityId, Mode, NewDelivery, NewMessage, Refusal, Settings, Settlement, Stored,
+    Action, BATCH_MAX, Commit, DueTime, EntityId, Mode, NewDelivery, NewMessage, Priority, Refusal, Settings,
+    Settlement, Stored,
 };
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, ReceiveOptions, Targets};
 use stator_sqs_model::{
-    api::{Operation, message::Content, queue_arn},
+    api::{Operation, message::Content},
     state::{QUEUE_KIND, Queue, Queues, Route},
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -140,7 +137,13 @@ impl MoveTasks {
         let timer = |delay_ms| {
             let delivery =
                 NewDelivery { mode: Mode::Push, target: Bytes::new(), group: None, due: DueTime::After(delay_ms) };
-            NewMessage { body: Bytes::new(), hops: 0, deduplication_id: None, origin: None, deliveries: vec![delivery] }
+            NewMessage {
+                body: Bytes::new(),
+                lineage: Lineage::NONE,
+                deduplication_id: None,
+                origin: None,
+                deliveries: vec![delivery],
+            }
         };
         let commit = Commit {
             create: Some(SETTINGS),
@@ -149,7 +152,7 @@ impl MoveTasks {
             settlements,
             messages: timer_ms.map(timer).into_iter().collect(),
             // A redrive must work while the nodes are full, because it lets consumers drain a dead-letter queue.
-            is_exempt_from_quota: true,
+            priority: Priority::Exempt,
             ..Commit::default()
         };
         match messages.commit(tasks_entity(queue.entity), commit, by).await {
@@ -285,11 +288,9 @@ impl MoveTaskRunner {
 impl MoveTask {
     /// Decides operations on a queue for the task's creator. The error is the task's `FailureReason`.
     fn authorize(&self, catalog: &Catalog, operations: &[Operation], queue: &Queue, now_ms: u64) -> Result<(), String> {
-        let (Some(caller), Some(cluster)) = (&self.caller, catalog.identity()) else { return Ok(()) };
-        let arn = queue_arn(&Owner::new(&cluster.region, &cluster.account_id), &queue.name);
-        let policy = queue.policy.as_ref().map(parse_policy);
+        let Some(caller) = &self.caller else { return Ok(()) };
         let actions = Vec::from_iter(operations.iter().copied().map(action));
-        let decision = caller.authorize(catalog, &actions, (&arn, policy.as_ref()), &TagKeys(queue), now_ms);
+        let decision = caller.authorize(catalog, &actions, queue, now_ms);
         decision.map_err(|denial| format!("AccessDenied: {denial}"))
     }
 

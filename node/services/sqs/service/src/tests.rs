@@ -71,7 +71,7 @@ async fn start(count: u64) -> TestNodes<Api> {
 async fn start_with(count: u64, messaging_settings: stator_messaging::Settings) -> TestNodes<Api> {
     stator_sqs_model::state::register();
     TestNodes::start(count, move |jobs, registry| {
-        let mut messaging = Messaging::new(jobs, &messaging_settings);
+        let mut messaging = Messaging::new(jobs, &messaging_settings, registry);
         crate::start_jobs(&mut messaging, registry);
         messaging.start(jobs, registry);
         let (node, environment) = (jobs.node.clone(), jobs.node.environment().clone());

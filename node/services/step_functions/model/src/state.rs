@@ -11,6 +11,10 @@ pub use change::{ConfigurationUpdate, ResourceName, WorkflowChange, WorkflowOutc
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use stator_aws::arn::Owner;
+use stator_catalog::Catalog;
+use stator_iam::Resource;
+use stator_policy::find_tag;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -33,6 +37,8 @@ pub struct Workflows {
     pub activities: BTreeMap<String, Arc<Activity>>,
     /// The ids of the deleted state machines whose executions are not removed yet.
     pub deleted_machines: BTreeSet<u64>,
+    /// The longest retention that closed executions may have, in milliseconds.
+    pub retention_ms: u64,
     /// The newest id of a state machine, revision or activity. Ids are times, so that those which `stator recover` has
     /// discarded are not reused.
     last_id: u64,
@@ -188,3 +194,13 @@ pub fn register() {
 }
 
 stator_format::first_version!(1, Workflows => "catalog's state machines and activities");
+
+impl Resource for Machine {
+    fn arn(&self, owner: &Owner) -> String {
+        crate::api::arns::machine_arn(owner, &self.name)
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.tags, key)
+    }
+}

@@ -37,7 +37,7 @@ pub use error::Error;
 pub use types::*;
 
 pub(crate) use activities::ActivityQueues;
-pub(crate) use deletion::MachineDeletion;
+pub(crate) use deletion::{MachineDeletion, RetentionChange};
 pub(crate) use deliveries::Deliveries;
 pub(crate) use monitor::Monitor;
 pub(crate) use revisions::RevisionTimers;
@@ -50,7 +50,7 @@ use runner::{Command, Reply, Runners};
 use stator_aws::arn::Owner;
 use stator_catalog::Catalog;
 use stator_cluster::{Deadline, PartitionClient, system_tables::SystemItems};
-use stator_environment::Environment;
+use stator_environment::{Environment, Holder};
 use stator_messages::EntityId;
 use stator_messaging::{Messages, Messaging};
 use stator_step_functions_model::{
@@ -76,7 +76,7 @@ pub struct Backends {
 
 /// The executions of all state machines, as seen from one node. The caller authorizes and validates each request.
 pub struct Executions {
-    messages: Messages,
+    pub(crate) messages: Messages,
     items: SystemItems,
     backends: Backends,
     retention_ms: u64,
@@ -207,10 +207,16 @@ impl Executions {
     /// Runs a CPU-heavy job outside the async workers, with at most one other. Fails if the job cannot start in time.
     pub async fn offload<T: Send + 'static>(
         &self,
+        resource: Holder,
         by: Deadline,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        self.capacity.threads.run(self.environment(), by, job).await
+        let environment = self.environment();
+        self.capacity
+            .threads
+            .run(environment, (resource, time_left(environment, by)), job)
+            .await
+            .ok_or_else(capacity::overloaded)
     }
 
     /// Starts no more tasks on this node, and waits at most `time` until the results of the running ones are stored.
@@ -230,8 +236,7 @@ impl Executions {
     }
 
     fn owner(&self) -> Owner {
-        let catalog = self.messages.tables.catalog();
-        catalog.identity().map_or_else(|| Owner::new("", ""), |it| Owner::new(&it.region, &it.account_id))
+        stator_iam::owner_of(&self.messages.tables.catalog())
     }
 
     fn not_found(&self, machine: &Machine, name: &str) -> Error {

@@ -2,7 +2,10 @@
 
 use crate::{
     Settings,
-    executions::{ActivityQueues, Backends, Deliveries, Executions, MachineDeletion, Monitor, RevisionTimers, Starts},
+    executions::{
+        ActivityQueues, Backends, Deliveries, Executions, MachineDeletion, Monitor, RetentionChange, RevisionTimers,
+        Starts,
+    },
 };
 use prometheus_client::registry::Registry;
 use stator_jobs::Jobs;
@@ -24,6 +27,7 @@ pub fn start_jobs(
     messaging.add_handler(Arc::new(RevisionTimers(messaging.messages.clone())));
     messaging.add_target("states", Arc::new(Starts(executions.clone())));
     jobs.run_controller(MachineDeletion(executions.clone()));
+    jobs.run_controller(RetentionChange(executions.clone()));
     jobs.monitor(Monitor(executions.clone()));
     executions
 }

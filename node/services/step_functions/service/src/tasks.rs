@@ -15,6 +15,7 @@ pub use status_events::status_event;
 use serde_json::Value;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
+use stator_item::Lineage;
 use stator_messages::Origin;
 use stator_step_functions_model::language::{Event, Failure, Resource};
 
@@ -41,8 +42,8 @@ pub struct TaskCall<'a> {
     pub request_id: u128,
     /// The sender is the execution and the task's lane, and the sequence is the task's id.
     pub origin: Origin,
-    /// The number of function calls and deliveries that led to the task, for the detection of loops.
-    pub hops: u8,
+    /// The chain of requests that led to the task.
+    pub lineage: Lineage,
     /// The execution's `X-Amzn-Trace-Id` header.
     pub trace_id: Option<&'a str>,
     /// The time at which the task times out. `Tasks::run` starts no attempt after it.

@@ -76,11 +76,11 @@ pub(in crate::scenarios) fn failing_calls(seed: u64) -> ScenarioResult {
                 (expected_reports, Some(last)),
             ));
         }
-        let hops = |function: &str| calls(ctx, function).first().map(|call| call.hops);
+        let lineage = |function: &str| calls(ctx, function).first().map(|call| call.lineage);
         result.record(check_eq(
-            "hops of a call and a report",
-            [hops(BROKEN), hops(&destination_of(BROKEN))],
-            [Some(1); 2],
+            "lineage of a call and a report",
+            [lineage(BROKEN), lineage(&destination_of(BROKEN))].map(|call| Some(call?.length())),
+            [Some(0), Some(1)],
         ));
         sleep(FUNCTION_TIMEOUT).await;
         result.record(check_eq(
@@ -187,8 +187,8 @@ pub(in crate::scenarios) fn own_destination(seed: u64) -> ScenarioResult {
         write(ctx, 0..1).await;
         sleep(30 * SECOND).await;
         result.record(check_drained(&ctx.cluster).await);
-        let hops: Vec<u8> = calls(ctx, BROKEN).iter().map(|call| call.hops).collect();
-        result.record(check_eq("hops of the calls", hops, (1..=RECORDS).collect()));
+        let lineage: Vec<u8> = calls(ctx, BROKEN).iter().map(|call| call.lineage.length()).collect();
+        result.record(check_eq("lineage of the calls", lineage, (0..RECORDS).collect()));
         result.record(check_eq("final number of items", count(ctx, TABLE, None).await, RECORDS.into()));
         result
     })

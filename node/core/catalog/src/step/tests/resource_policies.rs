@@ -35,10 +35,7 @@ fn policy_change_requires_the_expected_revision() {
     assert!(second > first, "revisions increase even within one millisecond");
     assert_eq!(refused(&mut catalog, put("c", expected)), CatalogRefusal::NoSuchResourcePolicy);
     assert_eq!(refused(&mut catalog, change(None, None, expected)), CatalogRefusal::NoSuchResourcePolicy);
-    assert_eq!(
-        catalog.resource_policies().get(id, None),
-        Some(&ResourcePolicy { document: "b".into(), revision: second })
-    );
+    assert_eq!(catalog.resource_policies().get(id, None), Some(&ResourcePolicy::with_revision("b".into(), second)));
     assert_eq!(Catalog::decode(&catalog.encode()), Ok(catalog.clone()));
 
     assert_eq!(revision(&done(&mut catalog, change(None, None, None))), second);

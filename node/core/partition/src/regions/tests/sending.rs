@@ -65,7 +65,7 @@ fn replication_batch_has_the_local_writes_after_the_given_change_log_position() 
 
 #[test]
 fn write_sent_to_another_region_records_whether_a_lambda_function_made_it() {
-    let function = ChangedBy::Function { hops: 2 };
+    let function = ChangedBy::Function(stator_item::Lineage::of_loop("f", 2));
     for (by, elsewhere) in [(function, function), (ChangedBy::TimeToLive, ChangedBy::Client)] {
         let mut leader = joined();
         write_at(&mut leader, 2_000, "put a=1");

@@ -100,7 +100,7 @@ fn replicated_write_is_reported_as_a_conflict_only_if_it_loses_to_a_local_write(
     write_at(&mut leader, 2_000, "put a=1");
     join(&mut leader);
     write_at(&mut leader, 3_000, "delete a=2");
-    let by = ChangedBy::Function { hops: 3 };
+    let by = ChangedBy::Function(stator_item::Lineage::of_loop("f", 3));
     let items = vec![
         written("put a=3", 5_000, OTHER),
         written("put a=3 n=1", 4_000, ONE),

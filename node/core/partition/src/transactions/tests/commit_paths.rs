@@ -11,7 +11,9 @@ use stator_commands::{
 use stator_item::row;
 use stator_rows::items::{TOMBSTONES, item_row_key};
 
-const BY: ChangedBy = ChangedBy::Function { hops: 3 };
+fn by() -> ChangedBy {
+    ChangedBy::Function(stator_item::Lineage::of_loop("f", 3))
+}
 const BEFORE: [&str; 4] =
     ["put a=1 r=1 n=1 s=p g=p t=50", "put a=1 r=2 i=2 x=word t=60", "put a=1 r=4 n=4", "put a=1 r=6"];
 /// The transaction's writes, sorted by row key, which is the order in which their intents are applied after the commit.
@@ -55,7 +57,7 @@ fn leader_with_items(is_global: bool) -> Leader {
 /// Commits [`LINES`] and [`CHECK`] as one transaction. Returns the commit timestamp and the result of each write.
 fn transact(leader: &mut Leader, path: CommitPath) -> (Timestamp, Vec<WriteReply>) {
     let mut writes = writes(&[&LINES[..], &[CHECK]].concat());
-    writes.iter_mut().for_each(|write| write.set_writer(BY));
+    writes.iter_mut().for_each(|write| write.set_writer(by()));
     if matches!(path, CommitPath::OneEntry | CommitPath::WithDecision) {
         let others = PreparedParticipants { transaction: id(1), prepared: AHEAD, participants: vec![HOME] };
         let one = TransactOne { writes, request: None, others: (path == CommitPath::WithDecision).then_some(others) };
@@ -107,7 +109,7 @@ fn transaction_has_the_same_result_as_its_writes_run_one_by_one() {
         let mut single = leader_with_items(is_global);
         let mut expected = Vec::new();
         for mut command in LINES.map(command) {
-            command.set_writer(BY);
+            command.set_writer(by());
             expected.push(Put::parse_outcome(single.write(&command)).unwrap());
         }
         expected.push(WriteReply { old_bytes: 6, new_bytes: 6, ..WriteReply::default() });

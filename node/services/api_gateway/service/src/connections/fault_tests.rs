@@ -140,7 +140,7 @@ impl Cluster {
                 settings: Default::default(),
             };
             let (functions, mut messaging) =
-                (Functions::new(deps, registry), Messaging::new(jobs, &Default::default()));
+                (Functions::new(deps, registry), Messaging::new(jobs, &Default::default(), registry));
             let settings = JobSettings::default();
             stator_lambda_service::start_jobs(jobs, &mut messaging, &settings, functions.clone(), buckets, registry);
             messaging.start(jobs, registry);

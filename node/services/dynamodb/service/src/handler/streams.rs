@@ -16,6 +16,7 @@ use stator_dynamodb_model::api::{
         WAIT_HEADER, shard_partition,
     },
 };
+use stator_environment::Holder;
 use stator_gateway::PAGE_BYTES_MAX;
 use stator_item::{PartitionId, TableId};
 use std::{sync::Arc, time::Duration};
@@ -104,7 +105,7 @@ async fn read_records(
         find_partition(handler, iterator.table, iterator.shard).await?.ok_or(ApiError::TrimmedDataAccess)?;
     // If too many requests are already long-polling for records, this one gets no semaphore permit and returns without
     // waiting.
-    let permit = if wait.is_zero() { None } else { gateway.long_poll_permit() };
+    let permit = if wait.is_zero() { None } else { gateway.long_poll_permit(Holder::of(&iterator.table)) };
     let until = gateway.environment.clock.elapsed() + permit.as_ref().map_or(Duration::ZERO, |_| wait);
     loop {
         let started_at = gateway.environment.clock.elapsed();

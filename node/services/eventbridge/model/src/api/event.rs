@@ -6,15 +6,11 @@ use crate::api::{
     rules::parse_pattern,
 };
 use serde::Serialize;
-use serde_json::Value;
 use stator_aws::{ErrorResponse, arn::Owner, date_time, raw_json};
 use stator_item::Uuid;
-use stator_lambda_model::trigger::filter::Budget;
 
 /// The most bytes in the entries of one PutEvents request, and in one event from another service.
 pub const ENTRIES_BYTES_MAX: usize = 1 << 20;
-/// The steps that matching one event with all rules of a bus may take.
-pub const MATCH_BUDGET: Budget = Budget(2_000_000);
 const SOURCE_CHARACTERS_MAX: usize = 256;
 const DETAIL_TYPE_CHARACTERS_MAX: usize = 128;
 /// The size that AWS counts for an entry's `Time`.
@@ -157,16 +153,6 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Parses an event for matching. Fails if its detail is nested too deeply or has a number out of range.
-pub fn parse(event: &str) -> Result<Value, EntryError> {
-    serde_json::from_str(event).map_err(|_| malformed())
-}
-
-/// Returns the error for an event that has spent the [`MATCH_BUDGET`].
-pub fn too_complex() -> EntryError {
-    EntryError::new("InvalidArgument", "Matching the event takes too long. Use shorter arrays or simpler patterns.")
-}
-
 /// Checks the total size of the entries of PutEvents (User Guide, "Calculating PutEvents event entry size").
 pub fn check_size(entries: &[PutEventsRequestEntry]) -> Result<(), ErrorResponse> {
     let bytes = |entry: &PutEventsRequestEntry| {
@@ -184,11 +170,12 @@ pub fn check_size(entries: &[PutEventsRequestEntry]) -> Result<(), ErrorResponse
 /// Answers TestEventPattern.
 pub fn test_pattern(request: &TestEventPatternRequest) -> Result<bool, ErrorResponse> {
     const REQUIRED: [&str; 6] = ["id", "account", "source", "time", "region", "detail-type"];
-    let (filter, mut budget) = (parse_pattern(&request.event_pattern)?, MATCH_BUDGET);
-    let event = parse(&request.event).ok().filter(|event| REQUIRED.iter().all(|name| event.get(name).is_some()));
+    let filter = parse_pattern(&request.event_pattern)?;
+    let event =
+        stator_patterns::read(&request.event).filter(|event| REQUIRED.iter().all(|name| event.get(name).is_some()));
     let message = || format!("Parameter Event is not valid. Reason: It must be JSON with {}.", REQUIRED.join(", "));
     let event = event.ok_or_else(|| invalid(message()))?;
-    filter.matches_within(&event, &mut budget).ok_or_else(|| invalid(too_complex().message))
+    Ok(filter.matches(&event))
 }
 
 fn iso_time(ms: u64) -> String {

@@ -10,7 +10,7 @@ use crate::{
         names::{bus_arn, rule_arn},
         transform,
     },
-    delivery::{RetryPolicy, TargetKind, check_dead_letter_queue, check_target},
+    delivery::{TargetKind, check_dead_letter_queue, check_target},
     schedule_expression::Expression,
     state::{DEFAULT_BUS, RuleSettings, TARGETS_MAX, Target, TargetInput},
 };
@@ -19,7 +19,8 @@ use stator_aws::{
     ErrorResponse,
     arn::{Arn, Owner},
 };
-use stator_lambda_model::trigger::Filter;
+use stator_messages::retry::RetryPolicy;
+use stator_patterns::Filter;
 use std::collections::BTreeMap;
 
 /// Parses an `EventPattern`.

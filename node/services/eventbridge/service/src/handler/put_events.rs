@@ -11,8 +11,7 @@ use stator_eventbridge_model::{
     state::Buses,
 };
 use stator_gateway::RequestMemory;
-use stator_item::Uuid;
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
+use stator_item::{Lineage, Uuid};
 use stator_messaging::Repeatable;
 use std::collections::BTreeMap;
 
@@ -38,20 +37,20 @@ impl Request<'_> {
         let details = input.entries.iter().filter_map(|entry| entry.detail.as_ref());
         memory.reserve(details.map(|detail| memory::of_json(detail.as_bytes())).sum()).await?;
 
-        let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
+        let trace = call.trace();
         let repeatable = call.head.extensions.get::<Repeatable>();
-        let hops = trace.map(lineage::hops).filter(|_| call.may_report_hops()).unwrap_or(0);
+        let lineage = call.lineage();
         let (mut results, mut by_bus) = (Vec::new(), BTreeMap::<&str, (Vec<usize>, Vec<NewEvent>)>::new());
         for (position, (entry, named)) in input.entries.iter().zip(buses()).enumerate() {
             results.push(Entry::from_request(entry).map(|valid| {
                 let (id, origin) = repeatable.map(|request| request.entry(position)).unzip();
                 let id = id.unwrap_or_else(|| Uuid::random(environment.random.next_u128()).0);
                 let json = valid.to_event(id, &self.owner, environment.clock.wall_ms());
-                let trace_id = entry.trace_header.as_deref().or(trace).map(lineage::without_hops);
+                let trace_id = entry.trace_header.as_deref().or(trace).map(|trace| Lineage::NONE.in_trace(trace));
                 let trace_id = trace_id.filter(|trace| (1..=TRACE_BYTES_MAX).contains(&trace.len()));
                 let (positions, events) = by_bus.entry(named.bus).or_default();
                 positions.push(position);
-                events.push(NewEvent { id, json, trace_id, hops, origin, is_forwarded: false });
+                events.push(NewEvent { id, json, trace_id, lineage, origin, is_forwarded: false });
                 id
             }));
         }

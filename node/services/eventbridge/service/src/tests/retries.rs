@@ -1,6 +1,7 @@
 //! Tests of deliveries that must be retried instead of given up.
 
 use super::*;
+use stator_environment::Holder;
 
 /// Returns the change that adds or replaces the target `t`.
 fn put_target(target: Target) -> RuleChange {
@@ -70,9 +71,10 @@ fn batch_that_a_bus_cannot_match_within_one_deadline_arrives_in_parts() {
         fixture.put_rule(settings(PATTERN, None), vec![Target { arn, ..Target::default() }]).await;
         // Each expensive event waits a second for the permit.
         for id in fixture.nodes.running() {
-            let permit = fixture.nodes.services(id).messages.offload_permit.clone();
+            let threads = fixture.nodes.services(id).messages.threads.clone();
             tokio::spawn(async move {
-                while let Ok(_busy) = permit.acquire().await {
+                loop {
+                    let _busy = [threads.take(Holder::of("a"), 1).await, threads.take(Holder::of("b"), 1).await];
                     sleep(1).await;
                 }
             });
@@ -88,9 +90,12 @@ fn batch_that_a_bus_cannot_match_within_one_deadline_arrives_in_parts() {
 fn failed_event_is_settled_before_the_next_one_is_sent() {
     simulate(5, async {
         let fixture = Fixture::start().await;
-        let target = Target { dead_letter_arn: Some(queue("dead").arn), ..queue("slow") };
+        let (paths, template) = ([("a".to_owned(), "$.detail.a".to_owned())].into(), "<a>".repeat(100));
+        let input = TargetInput::Template { paths, template };
+        let target = Target { input, dead_letter_arn: Some(queue("dead").arn), ..queue("slow") };
         fixture.put_rule(settings(PATTERN, None), vec![target]).await;
-        fixture.put(vec![NewEvent { hops: HOPS_MAX, ..event(0, "{}") }, event(1, "{}")]).await;
+        let too_large = format!(r#"{{"a": "{}"}}"#, "x".repeat(20_000));
+        fixture.put(vec![event(0, &too_large), event(1, "{}")]).await;
         sleep(4).await;
         assert_eq!(fixture.received("dead", 0).await.len(), 1);
         fixture.received("dead", 2).await;

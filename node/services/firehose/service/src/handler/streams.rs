@@ -11,11 +11,11 @@ use crate::{
     writer,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use stator_aws::{Error, arn::Owner, tags::Tags};
-use stator_catalog::{Catalog, ResourcePolicy};
+use stator_aws::{Error, tags::Tags};
+use stator_catalog::Catalog;
 use stator_environment::ObjectError;
-use stator_gateway::{ANY_RESOURCE, Action, Keys, Resource, find_tag};
-use stator_kinesis_model::state::{Stream, Streams};
+use stator_gateway::{ANY_RESOURCE, Action, Keys};
+use stator_kinesis_model::state::Streams;
 use stator_messages::EntityId;
 
 /// AWS's default `Limit` of ListDeliveryStreams.
@@ -25,23 +25,6 @@ const CONCURRENT_READS_MAX: usize = 16;
 
 fn request_tags(tags: &Tags) -> Keys {
     Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
-/// A Kinesis stream as an IAM resource: its ARN, and its definition if it exists.
-struct KinesisSource<'a>(&'a str, Option<&'a Stream>);
-
-impl Resource for KinesisSource<'_> {
-    fn arn(&self, _: &Owner) -> String {
-        self.0.to_owned()
-    }
-
-    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        self.1?.policy.as_ref()
-    }
-
-    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
-        find_tag(&self.1?.tags, key)
-    }
 }
 
 impl Request<'_> {
@@ -99,8 +82,7 @@ impl Request<'_> {
     /// An update needs this too, because it decides where the records go. The result is that of `pass_role`.
     fn authorize_source<'a>(&self, catalog: &'a Catalog, stream: &'a DeliveryStream) -> Answer<Option<Roles<'a>>> {
         let Source::Kinesis { stream_arn, role_arn, .. } = &stream.source else { return Ok(None) };
-        let source =
-            KinesisSource(stream_arn, catalog.section::<Streams>().stream_by_arn(stream_arn).map(|one| &**one));
+        let source = catalog.section::<Streams>().stream_by_arn(stream_arn).ok_or_else(|| stream_arn.clone());
         for name in ["GetRecords", "GetShardIterator"] {
             self.call.check_not_denied(Action { service: "kinesis", name }, &source, &())?;
         }

@@ -331,7 +331,7 @@ impl Stream {
             StreamUpdate::SetPolicy { arn, document } => {
                 let (_, policy) = self.resource_mut(&arn)?;
                 if policy.as_ref().map(|old| &old.document) != document.as_ref() {
-                    *policy = document.map(|document| ResourcePolicy { document, revision: NO_REVISION });
+                    *policy = document.map(|document| ResourcePolicy::with_revision(document, NO_REVISION));
                 }
             }
             StreamUpdate::FinishClosing(indexes) => self.finish_closing(&indexes, now_ms),

@@ -2,9 +2,12 @@
 
 use crate::state::{OPEN_VERSION_MAX, SHARD_BYTES_MAX, SHARD_KIND, Shard, ShardState};
 use serde::{Deserialize, Serialize};
-use stator_catalog::ResourcePolicy;
+use stator_aws::arn::Owner;
+use stator_catalog::{Catalog, ResourcePolicy};
+use stator_iam::Resource;
 use stator_item::Token;
 use stator_messages::{EntityId, Settings};
+use stator_policy::{Action, find_tag};
 use std::collections::BTreeMap;
 
 /// The shortest retention, which is also that of a new stream.
@@ -137,6 +140,11 @@ impl Stream {
         EntityId::new(SHARD_KIND, Token(token), number)
     }
 
+    /// Returns the id of the stream to which a shard's entity belongs.
+    pub fn id_of(entity: EntityId) -> u64 {
+        (entity.id >> 32) as u64
+    }
+
     /// Returns the settings of a shard's entity. Their version closes the entity unless the shard is open.
     pub fn settings(&self, shard: &Shard) -> Settings {
         let version_base = if shard.state == ShardState::Open { 0 } else { OPEN_VERSION_MAX };
@@ -163,5 +171,43 @@ impl Stream {
         };
         let consumers = self.consumers.iter().map(|one| one.name.len() + one.arn.len() + bytes(&one.tags, &one.policy));
         bytes(&self.tags, &self.policy) + consumers.sum::<usize>()
+    }
+}
+
+impl Resource for Stream {
+    fn arn(&self, _: &Owner) -> String {
+        self.arn.clone()
+    }
+
+    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        self.policy.as_ref()
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.tags, key)
+    }
+
+    /// The root can always repair a policy that locks everyone out.
+    fn exempts_root(&self, action: Action<'_>) -> bool {
+        action.name.ends_with("ResourcePolicy")
+    }
+}
+
+impl Resource for Consumer {
+    fn arn(&self, _: &Owner) -> String {
+        self.arn.clone()
+    }
+
+    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        self.policy.as_ref()
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.tags, key)
+    }
+
+    /// The root can always repair a policy that locks everyone out.
+    fn exempts_root(&self, action: Action<'_>) -> bool {
+        action.name.ends_with("ResourcePolicy")
     }
 }

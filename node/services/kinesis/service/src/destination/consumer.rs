@@ -166,7 +166,7 @@ impl Sender {
                 );
             }
             let origin = Origin { sender: sender.clone(), sequence: change.sequence.0, created_ms: change.created_ms };
-            let record = NewRecord { record: converted.record, explicit_hash_key: None, hops: change.by.hops() };
+            let record = NewRecord { record: converted.record, explicit_hash_key: None, lineage: change.by.lineage() };
             records.push((record, Some(origin)));
         }
         Ok((records, changes.len()))

@@ -1,20 +1,16 @@
 //! DynamoDB's operations on a table's Kinesis streaming destination.
 
-use stator_aws::{
-    arn::Owner,
-    render::{self, Object},
-};
-use stator_catalog::{Catalog, ResourcePolicy, TableDescription};
+use stator_aws::render::{self, Object};
+use stator_catalog::{Catalog, TableDescription};
 use stator_dynamodb_model::{
     api::{ApiError, Operation},
     control::KinesisDestinationRequest,
 };
 use stator_dynamodb_service::handler::{Extension, OperationHandler, Rights};
 use stator_environment::BoxFuture;
-use stator_gateway::{Action, Resource, find_tag};
+use stator_gateway::Action;
 use stator_kinesis_model::state::{
-    Destination, DestinationStatus, DestinationUpdate, NO_DESTINATION, Precision, Stream, StreamChange, StreamId,
-    Streams,
+    Destination, DestinationStatus, DestinationUpdate, NO_DESTINATION, Precision, StreamChange, StreamId, Streams,
 };
 
 /// Executes Enable-, Disable-, Update- and DescribeKinesisStreamingDestination.
@@ -73,23 +69,6 @@ async fn answer(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A stream, which may not exist, as the resource of an IAM action.
-struct StreamResource<'a>(&'a str, Option<&'a Stream>);
-
-impl Resource for StreamResource<'_> {
-    fn arn(&self, _: &Owner) -> String {
-        self.0.to_owned()
-    }
-
-    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        self.1?.policy.as_ref()
-    }
-
-    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
-        find_tag(&self.1?.tags, key)
-    }
-}
-
 /// Source: Developer Guide, "Using IAM policies for Amazon Kinesis Data Streams and Amazon DynamoDB".
 /// Like an export, a destination must not copy items that the caller is forbidden to read.
 fn authorize_enabling(
@@ -101,7 +80,7 @@ fn authorize_enabling(
     Rights(handler.call).check_reads_not_denied(table)?;
     let stream = catalog.section::<Streams>().stream_by_arn(arn).map(|stream| &**stream);
     for name in ["PutRecords", "DescribeStream"] {
-        handler.call.authorize(Action { service: "kinesis", name }, &StreamResource(arn, stream))?;
+        handler.call.authorize(Action { service: "kinesis", name }, &stream.ok_or_else(|| arn.to_owned()))?;
     }
     let missing =
         || format!("The Kinesis stream {arn} does not exist. It must be in this cluster's region and account.");

@@ -42,7 +42,7 @@ fn run_with_client(
     register();
     simulate(1, async {
         let nodes = TestNodes::start(count, move |jobs, registry| {
-            let mut messaging = Messaging::new(jobs, &Settings { quota_bytes, ..Settings::default() });
+            let mut messaging = Messaging::new(jobs, &Settings { quota_bytes, ..Settings::default() }, registry);
             let messages = messaging.messages.clone();
             crate::shards::start_jobs(jobs, &mut messaging, registry);
             let destination_client = client(&jobs.node, &messages);
@@ -95,7 +95,14 @@ impl Cluster {
     async fn put(&self, id: u64, value: &str) {
         let key = Key { hash: KeyPart::String(id.to_string()), range: None };
         let (token, item) = (key.position(), item_encoding(&item(&id.to_string(), Value::String(value.into()))).into());
-        let put = Put { key, item, options: WriteOptions { by: ChangedBy::from_hops(3), ..WriteOptions::default() } };
+        let put = Put {
+            key,
+            item,
+            options: WriteOptions {
+                by: ChangedBy::from(stator_item::Lineage::of_loop("f", 3)),
+                ..WriteOptions::default()
+            },
+        };
         let (client, by) = (self.node().partition_client(), self.node().deadline(TIMEOUT));
         client.ask((self.table, token), put, Consistency::Strong, by).await.unwrap();
     }
@@ -122,10 +129,10 @@ impl Cluster {
     async fn assert_rounds(&self, count: u64) {
         self.update(DestinationUpdate::Disable(STREAM)).await;
         let mut by_key = BTreeMap::<String, Vec<Json>>::new();
-        for StoredRecord { record, hops, .. } in self.records().await {
+        for StoredRecord { record, lineage, .. } in self.records().await {
             let change = &serde_json::from_slice::<Json>(&record.data).unwrap()["dynamodb"];
             let values = by_key.entry(record.partition_key).or_default();
-            assert_eq!((&change["OldImage"]["v"]["S"], hops), (values.last().unwrap_or(&Json::Null), 3));
+            assert_eq!((&change["OldImage"]["v"]["S"], lineage.length()), (values.last().unwrap_or(&Json::Null), 3));
             values.push(change["NewImage"]["v"]["S"].clone());
         }
         let expected: Vec<Json> = (0..count).map(|round| round.to_string().into()).collect();

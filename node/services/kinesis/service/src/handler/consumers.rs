@@ -2,7 +2,7 @@
 
 use super::request::{Found, Request, action, tag_keys};
 use stator_aws::pagination;
-use stator_gateway::{Keys, Resource};
+use stator_gateway::Keys;
 use stator_kinesis_model::{
     api::{KinesisError, Operation, describe, generated::*, requests},
     state::{CONSUMERS_MAX, StreamRefusal, StreamUpdate, Streams},
@@ -48,7 +48,7 @@ pub(super) async fn register(
 
 pub(super) async fn deregister(request: &Request<'_>, input: DescribeStreamConsumerInput) -> Result<(), KinesisError> {
     let found = find(request, input).await?;
-    request.update(&found.stream, StreamUpdate::DeregisterConsumer(found.arn(&request.owner))).await
+    request.update(&found.stream, StreamUpdate::DeregisterConsumer(found.resource().arn(&request.owner))).await
 }
 
 pub(super) async fn describe(

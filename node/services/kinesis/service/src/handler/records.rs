@@ -19,7 +19,6 @@ use stator_kinesis_model::{
     },
     state::{SequenceNumber, Shard, Stream, parse_shard_id, shard_id},
 };
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_messaging::Repeatable;
 
 /// The most records in a response of GetRecords.
@@ -35,8 +34,7 @@ const REPLY_BYTES_MAX: usize = (3 << 20) + PAGE_RECORDS_MAX as usize * RECORD_OV
 type Results = Vec<Result<SequenceNumber, ShardError>>;
 
 async fn put(request: &Request<'_>, body: &[u8], is_batch: bool) -> Result<Results, KinesisError> {
-    let trace = request.call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
-    let hops = trace.map(lineage::hops).filter(|hops| *hops > 0 && request.call.may_report_hops()).unwrap_or(0);
+    let lineage = request.call.lineage();
     // A batch gets no origins, because each of its 500 records would need a marker.
     let repeatable = request.call.head.extensions.get::<Repeatable>().filter(|_| !is_batch);
     let mut may_retry = true;
@@ -45,7 +43,7 @@ async fn put(request: &Request<'_>, body: &[u8], is_batch: bool) -> Result<Resul
         let Put { stream_arn, records, is_dry_run } = Put::parse(&request.owner, body, is_batch)?;
         let Found { stream, .. } = request.cached(&stream_arn).await?;
         end_dry_run(is_dry_run)?;
-        let new = |(record, explicit_hash_key)| NewRecord { record, explicit_hash_key, hops };
+        let new = |(record, explicit_hash_key)| NewRecord { record, explicit_hash_key, lineage };
         let (mut records, by) = (Vec::from_iter(records.into_iter().map(new)), request.deadline());
         let outcome = match repeatable.and_then(|call| Some((records.pop()?, call.entry(0).1))) {
             Some(one) => shards::put_repeatable(request.messages, &stream, one, by).await.map(|it| vec![Ok(it)]),

@@ -8,7 +8,7 @@ use crate::shards::{ShardError, complete_change};
 use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy};
 use stator_cluster::{ChangeError, Deadline};
-use stator_gateway::{Action, Call, Keys, Resource, find_tag};
+use stator_gateway::{Action, Call, Keys, Resource};
 use stator_kinesis_model::{
     api::{KinesisError, Operation, generated::errors, names},
     state::{Consumer, Stream, StreamChange, StreamUpdate, Streams, Tags},
@@ -25,7 +25,7 @@ pub(super) struct Request<'a> {
     pub owner: Owner,
 }
 
-/// A stream or one of its consumers, as an IAM resource.
+/// A stream or one of its consumers.
 pub(super) struct Found {
     pub stream: Arc<Stream>,
     /// The position in the stream's consumers.
@@ -44,31 +44,16 @@ impl Found {
         self.stream.consumers.get(self.consumer?)
     }
 
+    pub fn resource(&self) -> &dyn Resource {
+        self.consumer().map_or(&*self.stream, |consumer| consumer as &dyn Resource)
+    }
+
     pub fn tags(&self) -> &Tags {
         self.consumer().map_or(&self.stream.tags, |consumer| &consumer.tags)
     }
 
     pub fn stored_policy(&self) -> Option<&ResourcePolicy> {
         self.consumer().map_or(&self.stream.policy, |consumer| &consumer.policy).as_ref()
-    }
-}
-
-impl Resource for Found {
-    fn arn(&self, _: &Owner) -> String {
-        self.consumer().map_or(&self.stream.arn, |consumer| &consumer.arn).clone()
-    }
-
-    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        self.stored_policy()
-    }
-
-    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
-        find_tag(self.tags(), key)
-    }
-
-    /// The root can always repair a policy that locks everyone out.
-    fn exempts_root(&self, action: Action<'_>) -> bool {
-        action.name.ends_with("ResourcePolicy")
     }
 }
 
@@ -121,7 +106,7 @@ impl<'a> Request<'a> {
     /// Finds and authorizes a resource in this node's catalog. Only a failure is confirmed with the catalog's leader.
     pub async fn cached(&self, arn: &str) -> Result<Found, KinesisError> {
         let found = Found::find(&self.messages.tables.catalog(), arn);
-        match found.filter(|found| self.call.is_allowed(self.action, found, &())) {
+        match found.filter(|found| self.call.is_allowed(self.action, found.resource(), &())) {
             Some(found) => Ok(found),
             None => Box::pin(self.latest(arn)).await,
         }
@@ -155,7 +140,7 @@ impl<'a> Request<'a> {
             self.call.authorize_with(self.action, &arn, keys)?;
             return Err(KinesisError::not_found(arn));
         };
-        self.call.authorize_with(self.action, &found, keys)?;
+        self.call.authorize_with(self.action, found.resource(), keys)?;
         Ok(found)
     }
 

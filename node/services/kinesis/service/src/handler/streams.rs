@@ -43,7 +43,7 @@ pub(super) async fn delete(request: &Request<'_>, input: DeleteStreamInput) -> R
     if enforce_consumer_deletion {
         for position in 0..stream.consumers.len() {
             let consumer = Found { stream: stream.clone(), consumer: Some(position) };
-            request.call.check_not_denied(action(Operation::DeregisterStreamConsumer), &consumer, &())?;
+            request.call.check_not_denied(action(Operation::DeregisterStreamConsumer), consumer.resource(), &())?;
         }
     }
     request.update(&stream, StreamUpdate::Delete { enforce_consumer_deletion }).await

@@ -153,7 +153,7 @@ pub(super) async fn subscribe(
     let (consumer_arn, start) = (input.consumer_arn, input.starting_position);
     let Found { stream, .. } = request.latest_with_shard(&consumer_arn, parse_shard_id(&input.shard_id)).await?;
     // AWS asks only for permission on the consumer, but a caller must not read a stream that denies it.
-    request.call.check_not_denied(request.action, &Found { stream: stream.clone(), consumer: None }, &())?;
+    request.call.check_not_denied(request.action, &stream, &())?;
     let (shard, number) = (shard_index(&stream, &input.shard_id)?, start.sequence_number.as_deref());
     let position = Position::new(shard, &start.r#type, number, start.timestamp)?;
     // A `ContinuationSequenceNumber` cannot carry the time to the next subscription.

@@ -156,6 +156,10 @@ impl Job for Controller {
 pub(crate) struct ShardHandler;
 
 impl EntityHandler for ShardHandler {
+    fn resource_of(&self, entity: EntityId) -> u128 {
+        stator_kinesis_model::state::Stream::id_of(entity).into()
+    }
+
     fn kind(&self) -> Kind {
         Kind {
             number: SHARD_KIND,

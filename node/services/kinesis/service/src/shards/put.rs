@@ -3,6 +3,7 @@
 use crate::shards::{ClosedShards, ShardError, fresh_stream, lifecycle::configure};
 use futures::future::{join_all, try_join_all};
 use stator_cluster::Deadline;
+use stator_item::Lineage;
 use stator_kinesis_model::state::{
     OPEN_VERSION_MAX, Record, SequenceNumber, Shard, ShardState, Stream, StreamStatus, hash_key,
 };
@@ -26,7 +27,7 @@ pub struct NewRecord {
     /// `ExplicitHashKey`, which chooses the shard in place of the partition key's hash.
     pub explicit_hash_key: Option<u128>,
     /// The number of function calls and deliveries that led to the record, for the detection of loops.
-    pub hops: u8,
+    pub lineage: Lineage,
 }
 
 /// Stores records durably, and returns the result for each. The [`SequenceNumber`] also names the record's shard.
@@ -97,7 +98,7 @@ struct Entry {
 
 fn prepare(records: impl Iterator<Item = (NewRecord, Option<Origin>)>) -> Result<Vec<Entry>, ShardError> {
     let (mut entries, mut bytes) = (Vec::new(), 0);
-    for (NewRecord { record, explicit_hash_key, hops }, origin) in records {
+    for (NewRecord { record, explicit_hash_key, lineage }, origin) in records {
         bytes += record.bytes();
         if entries.len() == PUT_RECORDS_MAX || bytes > PUT_BYTES_MAX {
             let reason = format!("one call can put at most {PUT_RECORDS_MAX} records and {PUT_BYTES_MAX} bytes");
@@ -105,7 +106,13 @@ fn prepare(records: impl Iterator<Item = (NewRecord, Option<Origin>)>) -> Result
         }
         entries.push(Entry {
             hash_key: explicit_hash_key.unwrap_or_else(|| hash_key(&record.partition_key)),
-            message: NewMessage { body: record.encode(), hops, deduplication_id: None, origin, deliveries: Vec::new() },
+            message: NewMessage {
+                body: record.encode(),
+                lineage,
+                deduplication_id: None,
+                origin,
+                deliveries: Vec::new(),
+            },
         });
     }
     Ok(entries)

@@ -2,6 +2,7 @@
 
 use crate::shards::{ShardError, fresh_stream};
 use stator_cluster::Deadline;
+use stator_item::Lineage;
 use stator_kinesis_model::state::{OPEN_VERSION_MAX, Record, SequenceNumber, Shard, Stream, StreamStatus};
 use stator_messages::LogRange;
 use stator_messaging::Messages;
@@ -15,7 +16,7 @@ pub struct StoredRecord {
     /// `ApproximateArrivalTimestamp`, in milliseconds since 1970. It never falls within a shard.
     pub arrival_ms: u64,
     /// The number of function calls and deliveries that led to the record, for the detection of loops.
-    pub hops: u8,
+    pub lineage: Lineage,
     /// The partition key and the data.
     pub record: Record,
 }
@@ -63,7 +64,12 @@ pub async fn read(
     for (number, message) in page.records {
         let record = Record::decode(&message.body).map_err(|error| ShardError::Unavailable(error.to_string()))?;
         let sequence_number = SequenceNumber { shard: shard.index, number };
-        records.push(StoredRecord { sequence_number, arrival_ms: message.created_ms, hops: message.hops, record });
+        records.push(StoredRecord {
+            sequence_number,
+            arrival_ms: message.created_ms,
+            lineage: message.lineage,
+            record,
+        });
     }
     Ok(ShardPage { records, next: page.next, behind_ms: if page.is_at_end { 0 } else { behind_ms.max(1) }, children })
 }

@@ -2,9 +2,10 @@
 
 use super::*;
 use stator_catalog::SystemTable;
+use stator_item::Lineage;
 use stator_kinesis_model::state::{NewStream, Record, StreamChange, StreamMode, StreamUpdate, Tags};
 use stator_messages::{Appended, Origin};
-use stator_messaging::{Envelope, Sender, Settings, Target};
+use stator_messaging::{AnyTarget, Envelope, Sender, Settings};
 use stator_mutants::Mutant;
 use stator_testkit::simulate;
 use stator_testkit_nodes::{TIMEOUT, TestNodes, wait_until};
@@ -23,7 +24,7 @@ fn run(count: u64, has_jobs: bool, test: impl AsyncFnOnce(&mut Cluster)) {
     stator_kinesis_model::state::register();
     simulate(1, async {
         let nodes = TestNodes::start(count, move |jobs, registry| {
-            let mut messaging = Messaging::new(jobs, &Settings::default());
+            let mut messaging = Messaging::new(jobs, &Settings::default(), registry);
             if has_jobs {
                 start_jobs(jobs, &mut messaging, registry);
             }
@@ -39,7 +40,7 @@ fn run(count: u64, has_jobs: bool, test: impl AsyncFnOnce(&mut Cluster)) {
 
 fn record(hash_key: u128, data: impl ToString) -> NewRecord {
     let record = Record { partition_key: "key".into(), data: data.to_string().into() };
-    NewRecord { record, explicit_hash_key: Some(hash_key), hops: 0 }
+    NewRecord { record, explicit_hash_key: Some(hash_key), lineage: Lineage::NONE }
 }
 
 impl Cluster {
@@ -272,7 +273,7 @@ fn send_to_a_stream_with_two_spellings_of_a_tag_is_not_allowed_by_that_tag() {
             let set = Tags::from([(key.to_owned(), value.to_owned())]);
             cluster.update(StreamUpdate::Tag { arn: arn.clone(), set, remove: Vec::new() }).await;
             let envelopes = vec![Envelope { body: "data".into(), ..Envelope::default() }];
-            let sent = target.send(&arn, &sender, envelopes, cluster.by()).await;
+            let sent = target.send(cluster.client(), &arn, &sender, envelopes, cluster.by()).await;
             assert_eq!(sent.is_ok(), is_allowed, "{sent:?}");
         }
     });

@@ -4,6 +4,7 @@
 use crate::state::FunctionLayer;
 use serde::{Deserialize, Serialize};
 use stator_catalog::Secret;
+use stator_item::Lineage;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum total size in bytes of the configurations of all functions, versions and aliases, because every node has a
@@ -187,6 +188,12 @@ pub enum ResolvedQualifier<'f> {
 }
 
 impl Function {
+    /// Returns the lineage of an invocation, or of the report of a refused one. A function that allows recursion is not
+    /// counted.
+    pub fn visited_by(&self, lineage: Lineage) -> Lineage {
+        if self.allows_recursion { lineage } else { lineage.visit(&self.name) }
+    }
+
     /// Returns the function version with the given number, or `$LATEST` for `None`.
     pub fn version(&self, version: Option<u64>) -> Option<&Arc<FunctionVersion>> {
         match version {

@@ -16,15 +16,15 @@ use crate::{
     trigger::{
         discard::{Condition, Discard},
         event::{self, BufferedRecord, EVENT_BYTES_MAX},
-        filter::Filter,
         response::{BatchOutcome, CallResult, ResponseOptions, StateMode, parse_response},
         shard::Shard,
     },
 };
 use bytes::Bytes;
 use lane::{Chunk, Job, Lane, Phase, Queued, WindowEnd, Work};
-use stator_changelog::{HOPS_MAX, SequenceNumber};
+use stator_changelog::SequenceNumber;
 use stator_commands::triggers::{RETRIES_MAX, Retry, TriggerPosition, TriggerWindow};
+use stator_item::Lineage;
 use stator_mutants::{Mutant, is};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -54,7 +54,6 @@ pub struct Now {
 /// The state machine that batches, retries and checkpoints one shard's records for an event source mapping.
 pub struct Batches {
     settings: Arc<MappingSettings>,
-    filter: Arc<Filter>,
     shard: Shard,
     lanes: Vec<Lane>,
     /// The sequence number up to which the shard has been read.
@@ -70,7 +69,7 @@ pub struct Batches {
     window: Option<TriggerWindow>,
     /// The lowest Lambda recursion depth among the function calls of the open tumbling window, or 1 if the window was
     /// restored from a checkpoint.
-    window_hops: u8,
+    window_lineage: Option<Lineage>,
     is_stopping: bool,
     has_read: bool,
     /// Whether the checkpoint may have changed since it was last saved.
@@ -79,12 +78,7 @@ pub struct Batches {
 
 impl Batches {
     /// Starts or resumes processing a shard at the checkpoint `position`.
-    pub fn new(
-        settings: Arc<MappingSettings>,
-        filter: Arc<Filter>,
-        shard: Shard,
-        position: TriggerPosition,
-    ) -> Batches {
+    pub fn new(settings: Arc<MappingSettings>, shard: Shard, position: TriggerPosition) -> Batches {
         // A tumbling window covers the whole shard, so with windows only one function call may run at a time.
         let lanes_count = if settings.tumbling_window_s > 0 { 1 } else { settings.parallelization.max(1) };
         Batches {
@@ -95,12 +89,11 @@ impl Batches {
             buffered_bytes: 0,
             window: position.window.clone(),
             resumed: position,
-            window_hops: 1,
+            window_lineage: Some(Lineage::NONE),
             is_stopping: false,
             has_read: false,
             has_moved: false,
             settings,
-            filter,
             shard,
         }
     }
@@ -125,7 +118,7 @@ impl Batches {
             self.last_read = record.sequence;
             let is_first = !std::mem::replace(&mut self.has_read, true);
             let is_lost = is_first && is(Mutant::ResumeTriggerLate);
-            if !self.resumed.is_processed(record.sequence) && !is_lost && self.passes_filter(&record) {
+            if !self.resumed.is_processed(record.sequence) && !is_lost && record.is_visible {
                 self.pending.insert(record.sequence);
                 self.buffered_bytes += record.json.len();
                 let lane = (record.key_hash % self.lanes.len() as u64) as usize;
@@ -133,10 +126,6 @@ impl Batches {
             }
         }
         self.is_at_end |= is_at_end;
-    }
-
-    fn passes_filter(&self, record: &BufferedRecord) -> bool {
-        record.is_visible && self.filter.accepts(&record.json)
     }
 
     /// Stops starting new stream reads, function calls, and reports to the on-failure destination.
@@ -302,7 +291,7 @@ impl Batches {
     fn next_batch(&self, lane: usize) -> (usize, bool) {
         let (count_max, bytes_max) = (self.settings.batch_size.max(1) as usize, self.event_bytes_max());
         let queue = &self.lanes[lane].queue;
-        let group_of = |record: &BufferedRecord| (self.window_of(record.created_ms), record.hops >= HOPS_MAX);
+        let group_of = |record: &BufferedRecord| (self.window_of(record.created_ms), record.lineage.is_at_limit());
         let first = queue.front().map(|first| group_of(&first.record));
         let (mut count, mut bytes) = (0, 0);
         for queued in queue {
@@ -346,13 +335,10 @@ impl Batches {
                 (Phase::Reporting, Action::Report { lane, discard })
             }
             None => {
-                // Base the call's Lambda recursion depth on the lowest depth among the batch's records. With the
-                // highest depth, writes caused by unrelated records of the batch would inherit it, so the depth could
-                // keep growing without any real loop.
-                let hops = records.clone().map(|record| record.hops).min().unwrap_or(0).saturating_add(1);
+                let lineage = records.clone().map(|record| record.lineage).reduce(Lineage::common).unwrap_or_default();
                 let event = event::event(records, self.window_of_call(false, false));
-                self.window_hops = self.window_hops.min(hops);
-                (Phase::Calling, Action::Call { lane, event, records: chunk.count, hops })
+                self.window_lineage = Some(self.window_lineage.map_or(lineage, |earlier| earlier.common(lineage)));
+                (Phase::Calling, Action::Call { lane, event, records: chunk.count, lineage })
             }
         };
         self.lanes[lane].work.as_mut()?.phase = phase;

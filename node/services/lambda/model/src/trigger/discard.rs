@@ -9,7 +9,7 @@ use crate::trigger::{
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
-use stator_item::{Item, Value};
+use stator_item::{Item, Lineage, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum payload in one item of a destination table. It stays below DynamoDB's item size limit of 400 KB.
@@ -62,7 +62,7 @@ pub struct DiscardedWindow {
     /// The JSON event of the tumbling window's final function call, which contains the window's state.
     pub event: Bytes,
     /// Lambda's recursion depth: the number of successive function invocations that led to the window's records.
-    pub hops: u8,
+    pub lineage: Lineage,
 }
 
 /// The metadata of a discard report: the mapping that sends it, and the time.
@@ -80,9 +80,14 @@ pub struct ReportContext<'a> {
 
 impl Discard {
     /// Returns the length of the longest chain of function invocations that produced one of the records.
-    pub fn hops(&self) -> u8 {
-        let of_window = self.window.as_ref().map(|window| window.hops);
-        self.records.iter().map(|record| record.hops).chain(of_window).max().unwrap_or(0)
+    pub fn lineage(&self) -> Lineage {
+        let of_window = self.window.as_ref().map(|window| window.lineage);
+        self.records
+            .iter()
+            .map(|record| record.lineage)
+            .chain(of_window)
+            .max_by_key(|one| one.length())
+            .unwrap_or_default()
     }
 
     /// Returns the JSON event for an on-failure destination that is a function.

@@ -10,7 +10,8 @@ use stator_dynamodb_model::api::{
     ApiError,
     operation::streams::{RecordSource, label_text, write_record},
 };
-use stator_item::{TableId, json::write_string};
+use stator_item::{Lineage, TableId, json::write_string};
+use stator_patterns::Filter;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum size of the stream records and tumbling window state in one event: Lambda's 6 MB quota for a synchronous
@@ -41,11 +42,19 @@ pub struct BufferedRecord {
     /// The hash of the item's key or partition key. Records with the same hash are delivered in order.
     pub key_hash: u64,
     /// The length of the chain of function invocations that produced this record, used to detect recursive loops.
-    pub hops: u8,
+    pub lineage: Lineage,
     /// Whether the function may get the record. It does not if the record's item has not changed, for example.
     pub is_visible: bool,
     /// The record as an element of the event's `Records` array.
     pub json: Bytes,
+}
+
+impl BufferedRecord {
+    /// Hides a table's record from the function unless it passes the filter.
+    pub fn apply_filter(&mut self, filter: &Filter) {
+        let json = || str::from_utf8(&self.json).ok().and_then(stator_patterns::read);
+        self.is_visible = self.is_visible && json().is_none_or(|json| filter.matches(&json));
+    }
 }
 
 impl Source {
@@ -82,9 +91,9 @@ impl Source {
         write_record(record, &record_source, &mut json)?;
         // Hashing the encoded key is enough, because it is identical in all records of an item.
         let key_hash = xxh3_64(&record.keys);
-        let (sequence, created_ms, hops) = (record.sequence, record.created_ms, record.by.hops());
+        let (sequence, created_ms, lineage) = (record.sequence, record.created_ms, record.by.lineage());
         let is_visible = record.is_visible();
-        Ok(BufferedRecord { sequence, created_ms, key_hash, hops, is_visible, json: json.into() })
+        Ok(BufferedRecord { sequence, created_ms, key_hash, lineage, is_visible, json: json.into() })
     }
 }
 

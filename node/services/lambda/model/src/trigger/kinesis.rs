@@ -5,7 +5,7 @@ use crate::trigger::{BufferedRecord, Filter};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Map, Value as Json, json};
-use stator_aws::raw_json;
+use stator_item::Lineage;
 use stator_kinesis_model::state::{Record, SequenceNumber, shard_id};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,7 +22,13 @@ pub struct Source {
 
 impl Source {
     /// Returns a record in the form that the function gets. It is not visible if the filter rejects it.
-    pub fn convert_record(&self, at: SequenceNumber, arrival_ms: u64, hops: u8, record: &Record) -> BufferedRecord {
+    pub fn convert_record(
+        &self,
+        at: SequenceNumber,
+        arrival_ms: u64,
+        lineage: Lineage,
+        record: &Record,
+    ) -> BufferedRecord {
         let mut element = json!({
             "kinesis": {
                 "kinesisSchemaVersion": "1.0",
@@ -46,21 +52,15 @@ impl Source {
         }
         let (sequence, key_hash) =
             (stator_changelog::SequenceNumber(at.number), xxh3_64(record.partition_key.as_bytes()));
-        BufferedRecord { sequence, created_ms: arrival_ms, key_hash, hops, is_visible, json }
+        BufferedRecord { sequence, created_ms: arrival_ms, key_hash, lineage, is_visible, json }
     }
 
-    /// Patterns name the members of `kinesis` without that prefix, and see `data` only if it is a JSON object. An
-    /// object that cannot be parsed, such as one with an unpaired surrogate, always passes, as from a queue.
+    /// Patterns name the members of `kinesis` without that prefix, and see `data` only if it is a JSON object.
     fn accepts(&self, element: &Json, data: &[u8]) -> bool {
         let members = [element, &element["kinesis"]].into_iter().filter_map(Json::as_object).flatten();
         let mut flat: Map<String, Json> = members.map(|(name, value)| (name.clone(), value.clone())).collect();
-        if data.trim_ascii_start().starts_with(b"{") {
-            match serde_json::from_slice(data) {
-                Ok(object) => _ = flat.insert("data".to_owned(), object),
-                Err(_) if str::from_utf8(data).is_ok_and(|text| raw_json::check(text).is_ok()) => return true,
-                Err(_) => {}
-            }
-        }
+        let object = str::from_utf8(data).ok().and_then(stator_patterns::read).filter(Json::is_object);
+        flat.extend(object.map(|object| ("data".to_owned(), object)));
         self.filter.matches(&flat.into())
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     fn convert(filter: Filter, data: &'static [u8]) -> BufferedRecord {
         let source = Source { arn: ARN.into(), role_arn: "role".into(), filter };
         let record = Record { partition_key: "k".into(), data: data.into() };
-        source.convert_record(SequenceNumber { shard: 6, number: 7 }, 1_545_084_650_987, 0, &record)
+        source.convert_record(SequenceNumber { shard: 6, number: 7 }, 1_545_084_650_987, Default::default(), &record)
     }
 
     #[test]

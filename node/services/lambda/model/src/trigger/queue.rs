@@ -9,7 +9,6 @@ use crate::trigger::{Filter, event::EVENT_BYTES_MAX};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Map, Value as Json, json};
-use stator_aws::raw_json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bytes that a record has in addition to its escaped body and attributes.
@@ -38,8 +37,7 @@ pub struct Message {
 
 impl Message {
     /// Returns the message's element of `Records`, or `None` if the filter rejects it. A body that is a JSON object is
-    /// matched as such, and any other as a string. An object that cannot be parsed, such as one with an unpaired
-    /// surrogate, always passes, because a rejected message is deleted.
+    /// matched as such, and any other as a string.
     pub fn into_record(self, queue_arn: &str, filter: &Filter) -> Option<Bytes> {
         let attributes = self.attributes.into_iter().map(|(name, (data_type, value))| {
             let (key, text) = match data_type.starts_with("Binary") {
@@ -48,9 +46,8 @@ impl Message {
             };
             (name, json!({ key: text, "stringListValues": [], "binaryListValues": [], "dataType": data_type }))
         });
-        let object = (!filter.accepts_all()).then(|| serde_json::from_str::<Map<String, Json>>(&self.body).ok());
-        let is_object = || self.body.trim_start().starts_with('{') && raw_json::check(&self.body).is_ok();
-        let is_unparsable = object == Some(None) && is_object();
+        let object =
+            (!filter.accepts_all()).then(|| stator_patterns::read(&self.body)).flatten().filter(Json::is_object);
         let mut record = json!({
             "messageId": self.id,
             "receiptHandle": self.receipt_handle,
@@ -66,10 +63,10 @@ impl Message {
             record["md5OfMessageAttributes"] = md5.into();
         }
         let text = record.to_string();
-        if let Some(object) = object.flatten() {
-            record["body"] = object.into();
+        if let Some(object) = object {
+            record["body"] = object;
         }
-        (is_unparsable || filter.matches(&record)).then(|| text.into())
+        filter.matches(&record).then(|| text.into())
     }
 }
 

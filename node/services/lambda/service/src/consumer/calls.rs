@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_catalog::MappingId;
 use stator_cluster::Deadline;
+use stator_item::Lineage;
 use stator_lambda_model::{
     state::{MappingSettings, ProcessingResult},
     trigger::{Action, Batches, CallResult, Discard, Now},
@@ -90,8 +91,8 @@ impl Caller {
     pub async fn perform(&self, action: Action) -> Option<Completion> {
         let work = async {
             match action {
-                Action::Call { lane, event, hops, .. } => {
-                    Completion::Called { lane, answer: self.call(event, hops).await }
+                Action::Call { lane, event, lineage, .. } => {
+                    Completion::Called { lane, answer: self.call(event, lineage).await }
                 }
                 Action::Report { lane, discard } => {
                     let outcome = self.report_discard(&discard).await;
@@ -156,9 +157,9 @@ impl Caller {
     }
 
     /// Calls the mapping's function.
-    async fn call(&self, event: Bytes, hops: u8) -> CallResult {
+    async fn call(&self, event: Bytes, lineage: Lineage) -> CallResult {
         let function = self.settings.function.as_str();
-        match self.invoke(function, event, hops).await {
+        match self.invoke(function, event, lineage).await {
             Ok(InvokeOutcome::Succeeded(answer)) => CallResult::Returned(answer),
             Ok(InvokeOutcome::Failed { .. }) => CallResult::Failed,
             Err(InvokeError::Throttled) => CallResult::NotCalled,
@@ -180,12 +181,12 @@ impl Caller {
     /// Reports discarded records to the mapping's on-failure destination, if it has one.
     async fn report_discard(&self, discard: &Discard) -> Result<(), ReportError> {
         let reporter = DiscardReporter { triggers: &self.triggers, id: self.id, settings: &self.settings };
-        reporter.report(discard, |function, event, hops| self.invoke(function, event, hops)).await
+        reporter.report(discard, |function, event, lineage| self.invoke(function, event, lineage)).await
     }
 
     /// Invokes a function once a concurrency slot is free. Times out after [`CALL_TIMEOUT`], even if the invoker
     /// ignores the deadline.
-    async fn invoke(&self, function: &str, event: Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
+    async fn invoke(&self, function: &str, event: Bytes, lineage: Lineage) -> Result<InvokeOutcome, InvokeError> {
         let permit = tokio::select! {
             biased;
             permit = self.reserved.acquire() => permit,
@@ -194,7 +195,7 @@ impl Caller {
         let _permit = permit.map_err(|_| InvokeError::Stopping)?;
         let environment = self.triggers.node.environment();
         let deadline = Deadline(environment.clock.elapsed() + CALL_TIMEOUT);
-        let called = self.triggers.invoker.invoke(function, event, hops, deadline);
+        let called = self.triggers.invoker.invoke(function, event, lineage, deadline);
         environment.timeout(CALL_TIMEOUT, called).await.unwrap_or(Err(InvokeError::DeadlinePassed))
     }
 }

@@ -11,16 +11,16 @@ use crate::{
 use bytes::Bytes;
 use futures::future::join_all;
 use stator_catalog::{MappingId, TableDescription};
-use stator_changelog::{ChangedBy, HOPS_MAX};
+use stator_changelog::ChangedBy;
 use stator_cluster::{Consistency, Deadline};
 use stator_commands::{
     Refusal,
     items::{Put, WriteOptions},
 };
 use stator_environment::ObjectError;
-use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
+use stator_item::{Item, Key, KeyPart, Lineage, Uuid, Value, row};
 use stator_lambda_model::{
-    api::{FunctionReference, lineage},
+    api::FunctionReference,
     state::{Destination, LambdaCatalog, MappingSettings},
     trigger::{Discard, discard},
 };
@@ -60,7 +60,7 @@ impl<'a> DiscardReporter<'a> {
     pub async fn report<F: Future<Output = Result<InvokeOutcome, InvokeError>>>(
         &self,
         discard: &Discard,
-        invoke: impl FnOnce(&'a str, Bytes, u8) -> F,
+        invoke: impl FnOnce(&'a str, Bytes, Lineage) -> F,
     ) -> Result<(), ReportError> {
         let environment = self.triggers.node.environment();
         let request_id = Uuid::random(environment.random.next_u128()).to_string();
@@ -80,11 +80,16 @@ impl<'a> DiscardReporter<'a> {
             }
             // The on-failure destination's own writes may have caused these stream records, so reporting them to it
             // could loop forever.
-            Some(_) if discard.hops() > HOPS_MAX && !self.allows_recursion() => Err(InvokeError::RecursiveLoop.into()),
+            Some(_)
+                if discard.lineage().is_beyond_limit(function_name(&self.settings.function))
+                    && !self.allows_recursion() =>
+            {
+                Err(InvokeError::RecursiveLoop.into())
+            }
             Some(Destination::Function(function)) => {
                 let target = FunctionReference::parse(function).ok_or(InvokeError::NoSuchFunction)?;
                 self.authorize(|role| role.authorize_invoke(&target))?;
-                match invoke(function, discard.event(context), discard.hops().saturating_add(1)).await {
+                match invoke(function, discard.event(context), self.lineage(discard)).await {
                     Ok(InvokeOutcome::Succeeded(_)) => Ok(()),
                     Ok(InvokeOutcome::Failed { .. }) => Err(ReportError::Failed),
                     Err(error) => Err(error.into()),
@@ -104,6 +109,15 @@ impl<'a> DiscardReporter<'a> {
         }
     }
 
+    /// Returns the lineage of a report, which counts as a visit of the mapping's function.
+    fn lineage(&self, discard: &Discard) -> Lineage {
+        if self.allows_recursion() {
+            discard.lineage()
+        } else {
+            discard.lineage().visit(function_name(&self.settings.function))
+        }
+    }
+
     /// Stores the report among the function's messages for destinations, whose handler authorizes and sends it.
     async fn store_message(
         &self,
@@ -115,7 +129,7 @@ impl<'a> DiscardReporter<'a> {
         let reference = FunctionReference::parse(context.function).ok_or(InvokeError::NoSuchFunction)?;
         let function = catalog.functions().get(&reference.name).ok_or(InvokeError::NoSuchFunction)?;
         let role = roles_of(&catalog, &reference).first().copied().unwrap_or_default().to_owned();
-        let trace_id = lineage::with_hops("", &function.name, discard.hops().saturating_add(1));
+        let trace_id = self.lineage(discard).in_trace("");
         let event =
             Event { request_id: request_id.clone(), payload: discard.message(context), trace_id, client_context: None };
         let delivery = Some(Delivery { arn: arn.to_owned(), role, request_id, error: None });
@@ -155,7 +169,7 @@ impl<'a> DiscardReporter<'a> {
         let key = Key { hash: KeyPart::String(hash.clone()), range: None };
         let target = (table.id, key.position());
         let item = row::item_encoding(item).into();
-        let by = ChangedBy::from_hops(discard.hops().saturating_add(1));
+        let by = ChangedBy::from(self.lineage(discard));
         let put = Put { key, item, options: WriteOptions { by, ..WriteOptions::default() } };
         self.triggers.partition_client.ask(target, put, Consistency::Strong, self.deadline()).await?;
         Ok(())

@@ -7,12 +7,11 @@ mod runner;
 mod session;
 
 use super::{Triggers, function_name};
-use crate::catalog_lease::CatalogLease;
 use parking_lot::Mutex;
 use runner::Runner;
 use stator_catalog::{Catalog, MappingId, SystemTable};
 use stator_cluster::{
-    Node,
+    CatalogLease, Node,
     progress::{PendingWork, WorkId, WorkKind},
 };
 use stator_environment::{BoxFuture, InFlight};

@@ -18,16 +18,18 @@ use stator_commands::{
     streams::{DescribeShards, ReadShard, ShardRecords},
     triggers::{TriggerChange, TriggerPosition},
 };
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, Holder};
 use stator_lambda_model::{
     state::{FunctionId, Mapping, MappingChange},
-    trigger::{Action, Batches, Filter, FilterError, Now, Source},
+    trigger::{Action, Batches, BufferedRecord, Filter, FilterError, Now, Source},
 };
 use stator_replica::LeadershipTransferGuard;
 use std::{sync::Arc, time::Duration};
 
 /// Delay before retrying after the partition rejected a read of stream records or a save of the stream position.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The longest wait for a thread that filters records.
+const FILTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before retrying a read that was denied to the function's role. A policy may change or have a time condition.
 const DENIED_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for updating an event source mapping's `LastProcessingResult` in the catalog.
@@ -65,7 +67,12 @@ enum Event {
     Completed(Completion),
     LeadershipLost,
     Read(Result<Box<ShardRecords>, Refusal>),
-    Saved { position: TriggerPosition, outcome: Result<(), Refusal> },
+    /// The records of a read, and whether they end the shard. `None` if the node was too busy, so they are read again.
+    Filtered(Option<(Vec<BufferedRecord>, bool)>),
+    Saved {
+        position: TriggerPosition,
+        outcome: Result<(), Refusal>,
+    },
     ResultSaved,
 }
 
@@ -80,6 +87,7 @@ pub(super) struct Session<'s, 'm> {
     mapped: &'s mut MappedPartition<'m>,
     mapping: Arc<Mapping>,
     source: Arc<Source>,
+    filter: Arc<Filter>,
     caller: Arc<Caller>,
     /// The id of the function whose failed invocations are being counted, or `None` if the function did not exist when
     /// delivery started.
@@ -115,10 +123,11 @@ impl Session<'_, '_> {
             position = mapped.first_unread_shard(mapping, number, position).await?;
         }
         while let Some(shard) = position.shard {
-            let batches = Batches::new(settings.clone(), filter.clone(), source.shard(shard), position.clone());
+            let batches = Batches::new(settings.clone(), source.shard(shard), position.clone());
             let mut session = Session {
                 mapping: mapping.clone(),
                 source: source.clone(),
+                filter: filter.clone(),
                 caller: caller.clone(),
                 function: function_id(mapped.triggers, mapping),
                 _transfer_guard: None,
@@ -325,6 +334,12 @@ impl Session<'_, '_> {
                 self.is_reading = false;
                 self.handle_read(outcome, &now)?;
             }
+            Event::Filtered(filtered) => {
+                self.is_reading = false;
+                filtered
+                    .into_iter()
+                    .for_each(|(records, is_at_end)| self.batches.add_records(records, is_at_end, &now));
+            }
             Event::Saved { position, outcome } => {
                 self.checkpoint.is_saving = false;
                 match outcome {
@@ -362,8 +377,20 @@ impl Session<'_, '_> {
             }
         };
         let taken = records.iter().map(|record| self.source.convert_record(record, self.shard));
-        let taken = taken.collect::<Result<Vec<_>, _>>().map_err(|error| SessionError::Record(format!("{error:?}")))?;
-        self.batches.add_records(taken, next.is_none(), now);
+        let mut taken =
+            taken.collect::<Result<Vec<_>, _>>().map_err(|error| SessionError::Record(format!("{error:?}")))?;
+        if self.filter.accepts_all() {
+            self.batches.add_records(taken, next.is_none(), now);
+            return Ok(());
+        }
+        self.is_reading = true;
+        let (messages, filter) = (self.mapped.triggers.messages.clone(), self.filter.clone());
+        let (mapping, by) = (Holder::of(&self.mapping.id.0), messages.deadline(FILTER_TIMEOUT));
+        let apply = move || {
+            taken.iter_mut().for_each(|record| record.apply_filter(&filter));
+            (taken, next.is_none())
+        };
+        self.waiting.push(Box::pin(async move { Event::Filtered(messages.offload(mapping, by, apply).await) }));
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! Changes functions: checks the parts of a request that depend on the cluster, stores code, and updates the catalog.
 
 use super::{Body, ControlCall, change_error};
-use crate::permissions::Protected;
 use bytes::Bytes;
 use stator_aws::model::ToJson;
 use stator_catalog::{Change, Outcome};
@@ -151,7 +150,7 @@ impl ControlCall<'_, '_> {
             None => refused("it names no resource of this cluster"),
             Some(receiver @ (Destination::Queue(_) | Destination::Topic(_) | Destination::Bus(_))) => {
                 let catalog = self.catalog().await;
-                Protected::receiver(&catalog, &self.owner, &receiver)
+                crate::permissions::receiver(&catalog, &self.owner, &receiver)
                     .map_or_else(|| refused("it does not exist"), |_| Ok(()))
             }
             Some(Destination::Bucket(name)) => self.functions.check_destination_bucket(&name, self.deadline).await,

@@ -7,9 +7,9 @@ use super::{ControlCall, change_error};
 use crate::{
     Functions,
     bucket_destination::record_key,
-    catalog_lease::no_leader,
+    no_leader,
     permissions::{
-        FunctionResource, MappingResource, Protected, RoleSession, SourceResource,
+        FunctionResource, MappingResource, RoleSession, TableResource,
         caller::{lambda_action, tag_keys},
         may_assume, roles_of,
     },
@@ -32,7 +32,7 @@ use stator_lambda_model::{
     },
     state::{self as state, FunctionLayer, LambdaCatalog, MappingChange, MappingSettings},
 };
-use stator_sqs_model::{api::queue_arn, state::Queue};
+use stator_sqs_model::state::Queue;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The resource from which an event source mapping reads.
@@ -205,29 +205,22 @@ impl Authorizer<'_, '_> {
             let function = FunctionResource::new(&reference.name, reference.qualifier.as_deref());
             call.check_not_denied(lambda_action("InvokeFunction"), &function, &())?;
         }
-        let check = |service, names: &[&str], resource: SourceResource<'_>, keys: &dyn Context| {
-            names.iter().try_for_each(|name| call.check_not_denied(Action { service, name }, &resource, keys))
+        let check = |service, names: &[&str], resource: &dyn stator_gateway::Resource, keys: &dyn Context| {
+            names.iter().try_for_each(|name| call.check_not_denied(Action { service, name }, resource, keys))
         };
         match source {
             None => Ok(()),
             Some(MappingSource::Table(table, stream)) => {
-                let (catalog, arn) =
-                    (call.gateway.tables.catalog(), self.owner.stream_arn(&table.name, &label_text(stream)));
                 let resource =
-                    SourceResource(&arn, catalog.resource_policies().get(table.id, Some(stream)), &table.tags);
+                    &TableResource { id: table.id, name: &table.name, stream: Some(stream), tags: Some(&table.tags) };
                 check("dynamodb", &["GetShardIterator"], resource, &())?;
                 check("dynamodb", &["GetRecords"], resource, &ItemAccess::all().without_table("GetRecords"))
             }
-            Some(MappingSource::Queue(queue)) => {
-                let resource = SourceResource(&queue_arn(self.owner, &queue.name), queue.policy.as_ref(), &queue.tags);
-                check("sqs", &["ReceiveMessage", "DeleteMessage"], resource, &())
-            }
+            Some(MappingSource::Queue(queue)) => check("sqs", &["ReceiveMessage", "DeleteMessage"], queue, &()),
             Some(MappingSource::Kinesis(stream, source_arn)) => {
-                let resource = SourceResource(&stream.arn, stream.policy.as_ref(), &stream.tags);
-                check("kinesis", &["GetRecords", "GetShardIterator"], resource, &())?;
+                check("kinesis", &["GetRecords", "GetShardIterator"], stream, &())?;
                 let Some(consumer) = stream.consumers.iter().find(|one| one.arn == source_arn) else { return Ok(()) };
-                let resource = SourceResource(&consumer.arn, consumer.policy.as_ref(), &consumer.tags);
-                check("kinesis", &["SubscribeToShard"], resource, &())
+                check("kinesis", &["SubscribeToShard"], consumer, &())
             }
         }
     }
@@ -279,8 +272,8 @@ impl Authorizer<'_, '_> {
         source: &str,
     ) -> Result<(), String> {
         let (id, now_ms) = (self.functions.new_request_id(), self.functions.environment.clock.wall_ms());
-        let send = |service, name| match Protected::receiver(catalog, self.owner, destination) {
-            Some(resource) => session.authorize_on(Action { service, name }, &resource),
+        let send = |service, name| match crate::permissions::receiver(catalog, self.owner, destination) {
+            Some(resource) => session.authorize(Action { service, name }, &*resource, &()),
             // The caller reports a missing destination.
             None => Ok(()),
         };

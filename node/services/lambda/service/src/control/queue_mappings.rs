@@ -1,7 +1,7 @@
 //! Implements the operations on the event source mappings of queues.
 
 use super::{Body, ControlCall, permissions::MappingSource};
-use crate::permissions::{Protected, RoleSession, versions_of};
+use crate::permissions::{RoleSession, versions_of};
 use stator_aws::{Error, model::ToJson};
 use stator_catalog::{Catalog, CatalogRefusal, Change, MappingId};
 use stator_cluster::ChangeError;
@@ -88,8 +88,8 @@ impl QueueMappingCall<'_, '_, '_> {
             ))
         })?;
         if call.identity()?.is_some() {
-            let (resource, now_ms) = (Protected::queue(owner, queue), functions.environment.clock.wall_ms());
-            RoleSession::for_each(catalog, function, now_ms, |role| role.authorize_polling(&resource))
+            let now_ms = functions.environment.clock.wall_ms();
+            RoleSession::for_each(catalog, function, now_ms, |role| role.authorize_polling(queue))
                 .map_err(LambdaError::invalid)?;
         }
         let versions = FunctionReference::parse(function).and_then(|reference| versions_of(catalog, &reference));

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_aws::arn::Owner;
 use stator_functions::Outcome;
-use stator_item::Uuid;
-use stator_lambda_model::api::{function_arn, lineage};
+use stator_item::{Lineage, Uuid};
+use stator_lambda_model::api::function_arn;
 use stator_messaging::{Attribute, Envelope};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -51,11 +51,6 @@ pub(super) fn bus_event(record: &[u8], is_success: bool, bus: &str, (owner, queu
     [head.as_bytes(), b",\"detail\":", record, b"}"].concat().into()
 }
 
-/// Escapes the two characters that JSON allows and SQS refuses. Returns `None` if the JSON text has neither.
-pub(super) fn escape_noncharacters(json: &str) -> Option<String> {
-    json.contains(['\u{fffe}', '\u{ffff}']).then(|| json.replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff"))
-}
-
 /// Returns the envelope of a message, which is the same in every attempt.
 pub(super) fn envelope(message: &QueuedEvent, delivery: &Delivery) -> Envelope {
     let attributes = delivery.error.iter().flat_map(|(code, text)| {
@@ -68,13 +63,13 @@ pub(super) fn envelope(message: &QueuedEvent, delivery: &Delivery) -> Envelope {
     let attribute = |(name, data_type, value): (&str, &str, String)| {
         (name.to_owned(), Attribute { data_type: data_type.to_owned(), value: value.into() })
     };
-    let escaped = std::str::from_utf8(&message.event.payload).ok().and_then(escape_noncharacters);
     Envelope {
         id: Uuid::random(xxh3_128(message.event.request_id.as_bytes())).0,
-        body: escaped.map_or_else(|| message.event.payload.clone(), Bytes::from),
+        body: message.event.payload.clone(),
         attributes: attributes.map(attribute).collect(),
         trace_id: Some(message.event.trace_id.clone()),
-        hops: lineage::hops(&message.event.trace_id),
+        lineage: Lineage::of_trace(&message.event.trace_id),
+        is_dead_letter: delivery.error.is_some(),
         ..Envelope::default()
     }
 }
@@ -82,13 +77,6 @@ pub(super) fn envelope(message: &QueuedEvent, delivery: &Delivery) -> Envelope {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn escaping_noncharacters_keeps_the_json_value() {
-        let value = json!(["\u{ffff}", "\\\u{fffe}"]);
-        let escaped = escape_noncharacters(&value.to_string()).unwrap();
-        assert!(escaped.is_ascii() && serde_json::from_str::<Json>(&escaped).unwrap() == value);
-    }
 
     #[test]
     fn error_message_of_a_dead_letter_is_short_valid_and_never_empty() {

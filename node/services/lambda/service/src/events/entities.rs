@@ -8,11 +8,8 @@ use parking_lot::Mutex;
 use stator_catalog::{Catalog, SystemTable};
 use stator_cluster::{Deadline, known_system_table};
 use stator_environment::BoxFuture;
-use stator_item::Token;
-use stator_lambda_model::{
-    api::lineage,
-    state::{FunctionId, LambdaCatalog},
-};
+use stator_item::{Lineage, Token};
+use stator_lambda_model::state::{FunctionId, LambdaCatalog};
 use stator_messages::{Action, Append, Appended, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settlement, Stored};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, Targets};
 use std::{collections::BTreeMap, sync::Arc};
@@ -79,7 +76,7 @@ fn entity_settings(settings: &Settings) -> stator_messages::Settings {
 pub(crate) fn new_message(queued: &QueuedEvent, attempts: Attempts, due_ms: u64) -> NewMessage {
     NewMessage {
         body: stator_format::encode(queued, queued.event.payload.len() + 256).into(),
-        hops: lineage::hops(&queued.event.trace_id),
+        lineage: Lineage::of_trace(&queued.event.trace_id),
         deduplication_id: None,
         origin: None,
         deliveries: vec![NewDelivery {
@@ -156,7 +153,7 @@ impl EntityHandler for EventHandler {
         Some(Definition { name, settings: entity_settings(&self.functions.settings) })
     }
 
-    fn concurrency_key(&self, entity: EntityId) -> u128 {
+    fn resource_of(&self, entity: EntityId) -> u128 {
         function_of(entity).0.into()
     }
 

@@ -1,4 +1,4 @@
-//! Accepts events from topics, buses and schedules.
+//! Accepts events from topics, buses, schedules and other functions.
 
 use super::{
     Attempts, QueuedEvent,
@@ -6,112 +6,61 @@ use super::{
 };
 use crate::{
     Functions,
-    catalog_lease::no_leader,
     invoke::Event,
-    permissions::{Protected, caller::lambda_action},
+    permissions::{FunctionResource, direct_invocation_keys},
 };
 use stator_catalog::Catalog;
 use stator_cluster::Deadline;
-use stator_environment::BoxFuture;
 use stator_item::Uuid;
-use stator_lambda_model::{
-    api::{FunctionReference, LambdaError, lineage, operation::EVENT_PAYLOAD_BYTES_MAX},
-    state::Function,
-};
+use stator_lambda_model::{api::operation::EVENT_PAYLOAD_BYTES_MAX, state::LambdaCatalog};
 use stator_messages::{Appended, NewMessage};
-use stator_messaging::{Envelope, SendError, SendResults, Sender, Target, send_results};
+use stator_messaging::{Envelope, Found, Sender, StoreResult, Target, stored};
+use stator_policy::{Action, Keys};
 use std::sync::Arc;
 
 /// Stores each message as an asynchronous invocation, whose request id is the message's id.
 pub(crate) struct FunctionTarget(pub Arc<Functions>);
 
-impl FunctionTarget {
-    /// Returns the function if the sender may invoke it.
-    async fn authorize(
-        &self,
-        reference: &FunctionReference,
-        sender: &Sender,
-        deadline: Deadline,
-    ) -> Result<Arc<Function>, SendError> {
-        let (functions, owner) = (&self.0, self.0.owner().map_err(unavailable)?);
-        reference.check(&owner).map_err(|_| SendError::NotFound)?;
-        let function = functions.resolve(reference, deadline).await.map_err(|error| match error {
-            LambdaError::Refused(_) => SendError::NotFound,
-            other => unavailable(other),
-        })?;
-        let decide = |catalog: &Catalog| {
-            let (resource, now_ms) =
-                (Protected::function(catalog, &owner, reference), functions.environment.clock.wall_ms());
-            let action = lambda_action("InvokeFunction");
-            sender.authorize(catalog, action, (&resource.arn, resource.policy.as_ref()), &resource.keys, now_ms)
-        };
-        if decide(&functions.tables.catalog()).is_err() {
-            // Confirm the denial, because the sender's role may have changed a moment ago.
-            let catalog = functions.tables.fresh(deadline).await;
-            decide(&*catalog.ok_or_else(|| unavailable(no_leader()))?)?;
-        }
-        Ok(function)
+impl Target for FunctionTarget {
+    const ACTION: Action<'static> = Action { service: "lambda", name: "InvokeFunction" };
+    const NEEDS_LEASE: bool = true;
+    type Resource = FunctionResource;
+    type Message = Envelope;
+
+    fn find(&self, catalog: &Catalog, arn: &str) -> Option<FunctionResource> {
+        FunctionResource::find(catalog, arn)
     }
 
-    fn new_message(&self, function: &Function, qualifier: Option<&str>, envelope: &Envelope) -> NewMessage {
-        let trace = envelope.trace_id.clone().unwrap_or_else(|| self.0.new_trace());
-        let event = Event {
-            request_id: Uuid(envelope.id).to_string(),
-            payload: envelope.body.clone(),
-            trace_id: lineage::with_hops(&trace, &function.name, envelope.hops),
-            client_context: None,
-        };
-        let queued = QueuedEvent::new(function, qualifier, event, self.0.environment.clock.wall_ms());
-        NewMessage { origin: envelope.origin.clone(), ..entities::new_message(&queued, Attempts::default(), 0) }
+    fn check(&self, _: &FunctionResource, _: &Sender, envelope: &Envelope) -> Result<Envelope, String> {
+        let too_large = || format!("the event is larger than {EVENT_PAYLOAD_BYTES_MAX} bytes");
+        (envelope.body.len() <= EVENT_PAYLOAD_BYTES_MAX).then(|| envelope.clone()).ok_or_else(too_large)
     }
-}
 
-fn unavailable(error: LambdaError) -> SendError {
-    SendError::Unavailable(error.to_string())
+    fn keys(_: &Envelope) -> Keys {
+        direct_invocation_keys()
+    }
+
+    /// Stores the first events that have one sender, because that decides their entity.
+    async fn store(&self, found: Found<'_, FunctionResource>, all: Vec<Envelope>, by: Deadline) -> StoreResult {
+        let (functions, FunctionResource { name, qualifier, .. }) = (&self.0, found.resource);
+        let (Some(function), Some(first)) = (found.catalog.functions().get(name), all.first()) else { return Ok(None) };
+        let new_message = |envelope: &Envelope| {
+            let trace = envelope.trace_id.clone().unwrap_or_else(|| functions.new_trace());
+            let (request_id, trace_id) = (Uuid(envelope.id).to_string(), envelope.lineage.in_trace(&trace));
+            let event = Event { request_id, payload: envelope.body.clone(), trace_id, client_context: None };
+            let queued = QueuedEvent::new(function, qualifier.as_deref(), event, functions.environment.clock.wall_ms());
+            NewMessage { origin: envelope.origin.clone(), ..entities::new_message(&queued, Attempts::default(), 0) }
+        };
+        let new = all.iter().take_while(|one| sender_of(one) == sender_of(first)).map(new_message).collect();
+        let placement = sender_of(first).map_or(Placement::PreferLocal, Placement::ByKey);
+        let entity = entities::of_events(&functions.messages, function.id, placement);
+        let appended = entities::append(&functions.messages, &functions.settings, entity, new, by).await;
+        let count = appended.iter().flatten().filter(|one| matches!(one, Appended::Stored(_))).count();
+        functions.metrics.events_accepted.inc_by(count as u64);
+        stored(appended)
+    }
 }
 
 fn sender_of(envelope: &Envelope) -> Option<&[u8]> {
     envelope.origin.as_ref().map(|origin| &origin.sender[..])
-}
-
-fn fits(envelope: &Envelope) -> bool {
-    envelope.body.len() <= EVENT_PAYLOAD_BYTES_MAX
-}
-
-impl Target for FunctionTarget {
-    fn send<'a>(
-        &'a self,
-        arn: &'a str,
-        sender: &'a Sender,
-        envelopes: Vec<Envelope>,
-        deadline: Deadline,
-    ) -> BoxFuture<'a, Result<SendResults, SendError>> {
-        Box::pin(async move {
-            let (functions, reference) = (&self.0, FunctionReference::parse(arn).ok_or(SendError::NotFound)?);
-            let function = self.authorize(&reference, sender, deadline).await?;
-            let runs: Vec<&[Envelope]> =
-                envelopes.chunk_by(|a, b| sender_of(a) == sender_of(b) && fits(a) && fits(b)).collect();
-            let mut results = SendResults::new();
-            for run in runs {
-                if !run.iter().all(fits) {
-                    results.push(Err(format!("the event is larger than {EVENT_PAYLOAD_BYTES_MAX} bytes")));
-                    continue;
-                }
-                // The sender must settle a refusal before a later event is stored.
-                if results.iter().any(Result::is_err) {
-                    break;
-                }
-                let placement = run.first().and_then(sender_of).map_or(Placement::PreferLocal, Placement::ByKey);
-                let entity = entities::of_events(&functions.messages, function.id, placement);
-                let new =
-                    run.iter().map(|one| self.new_message(&function, reference.qualifier.as_deref(), one)).collect();
-                let appended =
-                    entities::append(&functions.messages, &functions.settings, entity, new, deadline).await?;
-                let stored = appended.iter().filter(|one| matches!(one, Appended::Stored(_))).count();
-                functions.metrics.events_accepted.inc_by(stored as u64);
-                results.extend(send_results(&appended));
-            }
-            Ok(results)
-        })
-    }
 }

@@ -1,6 +1,6 @@
 //! Stores the output of functions whose execution role may write to their log group.
 
-use super::{RoleSession, role::resource_tags};
+use super::RoleSession;
 use parking_lot::Mutex;
 use stator_aws::tags::Tags;
 use stator_cluster::Tables;
@@ -43,7 +43,8 @@ impl FunctionOutput {
         Arc::new(move |tags: &Tags| {
             let catalog = tables.catalog();
             let session = RoleSession::new(&catalog, &name, &role, at_ms);
-            let decision = session.authorize_log(&group, &stream, &resource_tags(tags));
+            let decision =
+                session.authorize_log(&group, &stream, &stator_policy::Keys::default().with_resource_tags(tags));
             decision.inspect_err(|reason| warnings.warn(function_id, &name, &role, reason)).is_ok()
         })
     }

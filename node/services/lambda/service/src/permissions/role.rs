@@ -3,19 +3,19 @@
 //!
 //! Source: AWS Lambda Developer Guide, "Defining Lambda function permissions with an execution role".
 
-use super::{Protected, caller::lambda_action};
+use super::{FunctionResource, TableResource, caller::lambda_action, direct_invocation_keys};
 use stator_aws::arn::Owner;
-use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
-use stator_dynamodb_model::api::operation::{ItemAccess, streams::label_text};
-use stator_iam::{Identity, LAMBDA_SERVICE, ServiceRole};
+use stator_catalog::{Catalog, StreamLabel, TableDescription};
+use stator_dynamodb_model::api::operation::ItemAccess;
+use stator_iam::{Identity, LAMBDA_SERVICE, Resource, ServiceRole};
 use stator_item::{Item, TableId, Value};
 use stator_kinesis_model::state::Stream;
 use stator_lambda_model::{
     api::{FunctionReference, function_arn},
     state::{FunctionVersion, LATEST, LambdaCatalog, ResolvedQualifier},
 };
-use stator_policy::{Action, Context, Keys, Kind, Policy};
-use std::collections::BTreeMap;
+use stator_policy::{Action, Context, Keys};
+use stator_sqs_model::state::Queue;
 
 /// Returns the identity of a function that runs as `role`, in a session that began at `issued_ms`. It has no
 /// permissions if the role is missing or does not trust Lambda, unless the cluster has not adopted its functions' roles
@@ -63,9 +63,7 @@ pub(crate) fn versions_of<'c>(catalog: &'c Catalog, reference: &FunctionReferenc
     numbers.into_iter().map(|number| Some(&**function.version(number)?)).collect()
 }
 
-pub(crate) fn owner_of(catalog: &Catalog) -> Owner {
-    catalog.identity().map_or_else(|| Owner::new("", ""), |cluster| Owner::new(&cluster.region, &cluster.account_id))
-}
+pub(crate) use stator_iam::owner_of;
 
 /// A function's session of its execution role. Each `authorize` method fails with the message of the denial.
 pub(crate) struct RoleSession<'c> {
@@ -97,25 +95,20 @@ impl<'c> RoleSession<'c> {
 
     /// Authorizes reading a stream. `name` is the name of its table, which may have been deleted.
     pub fn authorize_stream(&self, (table, name): (TableId, &str), stream: StreamLabel) -> Result<(), String> {
-        let arn = self.owner.stream_arn(name, &label_text(stream));
-        let policy = self.catalog.resource_policies().get(table, Some(stream)).map(parse);
-        let tags =
-            self.catalog.stream_of(table, stream, 0).map(|found| resource_tags(&found.0.tags)).unwrap_or_default();
+        let tags = self.catalog.stream_of(table, stream, 0).map(|found| &found.0.tags);
+        let resource = TableResource { id: table, name, stream: Some(stream), tags };
         ["DescribeStream", "GetRecords", "GetShardIterator"].into_iter().try_for_each(|name| {
             // The records contain the items of all keys, with all attributes.
             let items = if name == "GetRecords" { ItemAccess::all() } else { ItemAccess::default() };
-            let keys = (items.without_table(name), &tags);
-            self.authorize(Action { service: "dynamodb", name }, &arn, policy.as_ref(), &keys)
+            self.authorize(Action { service: "dynamodb", name }, &resource, &items.without_table(name))
         })
     }
 
     /// Authorizes a PutItem of each item, in a table whose only key is a string.
     pub fn authorize_items(&self, table: &TableDescription, items: &[Item]) -> Result<(), String> {
-        let (action, arn) = (Action { service: "dynamodb", name: "PutItem" }, self.owner.table_arn(&table.name));
-        let policy = self.catalog.resource_policies().get(table.id, None).map(parse);
-        let common = resource_tags(&table.tags)
-            .with("dynamodb:ReturnValues", ["NONE"])
-            .with("dynamodb:ReturnConsumedCapacity", ["NONE"]);
+        let resource = TableResource { id: table.id, name: &table.name, stream: None, tags: Some(&table.tags) };
+        let common =
+            Keys::default().with("dynamodb:ReturnValues", ["NONE"]).with("dynamodb:ReturnConsumedCapacity", ["NONE"]);
         items.iter().try_for_each(|item| {
             let Some(Value::String(key)) = item.get(&table.key.hash.name) else {
                 return Err(format!("the key of the table {} is not a string", table.name));
@@ -125,24 +118,23 @@ impl<'c> RoleSession<'c> {
                 .with("dynamodb:LeadingKeys", [key.as_str()])
                 .with("dynamodb:FirstPartitionKeyValues", [key.as_str()])
                 .with("dynamodb:Attributes", item.keys());
-            self.authorize(action, &arn, policy.as_ref(), &keys)
+            self.authorize(Action { service: "dynamodb", name: "PutItem" }, &resource, &keys)
         })
     }
 
     /// Authorizes invoking another function.
     pub fn authorize_invoke(&self, target: &FunctionReference) -> Result<(), String> {
-        self.authorize_on(lambda_action("InvokeFunction"), &Protected::function(self.catalog, &self.owner, target))
-    }
-
-    /// Authorizes an action on a resource that may have a policy and tags.
-    pub fn authorize_on(&self, action: Action<'_>, resource: &Protected) -> Result<(), String> {
-        self.authorize(action, &resource.arn, resource.policy.as_ref(), &resource.keys)
+        self.authorize(
+            lambda_action("InvokeFunction"),
+            &FunctionResource::of(self.catalog, target),
+            &direct_invocation_keys(),
+        )
     }
 
     /// Authorizes the actions that an event source mapping needs on its queue. The error starts with Lambda's text.
-    pub fn authorize_polling(&self, queue: &Protected) -> Result<(), String> {
+    pub fn authorize_polling(&self, queue: &Queue) -> Result<(), String> {
         ["ReceiveMessage", "DeleteMessage", "GetQueueAttributes"].into_iter().try_for_each(|name| {
-            self.authorize_on(Action { service: "sqs", name }, queue).map_err(|denial| {
+            self.authorize(Action { service: "sqs", name }, queue, &()).map_err(|denial| {
                 format!("The provided execution role does not have permissions to call {name} on SQS. {denial}")
             })
         })
@@ -151,14 +143,14 @@ impl<'c> RoleSession<'c> {
     /// Authorizes reading a Kinesis stream, through a consumer if `source_arn` names one. The shards can be listed in
     /// two ways, because deployment tools grant only one of them. The error starts with Lambda's text.
     pub fn authorize_kinesis(&self, stream: &Stream, source_arn: &str) -> Result<(), String> {
-        let on = |resource: &Protected, name| self.authorize_on(Action { service: "kinesis", name }, resource);
-        let own = Protected::new(stream.arn.clone(), stream.policy.as_ref(), &stream.tags);
+        let on = |resource: &dyn Resource, name| self.authorize(Action { service: "kinesis", name }, resource, &());
         let decide = || {
-            on(&own, "GetRecords")?;
-            on(&own, "GetShardIterator")?;
-            on(&own, "DescribeStream").or_else(|_| on(&own, "DescribeStreamSummary").and(on(&own, "ListShards")))?;
+            on(stream, "GetRecords")?;
+            on(stream, "GetShardIterator")?;
+            on(stream, "DescribeStream")
+                .or_else(|_| on(stream, "DescribeStreamSummary").and(on(stream, "ListShards")))?;
             let Some(consumer) = stream.consumers.iter().find(|one| one.arn == source_arn) else { return Ok(()) };
-            on(&Protected::new(consumer.arn.clone(), consumer.policy.as_ref(), &consumer.tags), "SubscribeToShard")
+            on(consumer, "SubscribeToShard")
         };
         decide().map_err(|denial| {
             format!(
@@ -172,7 +164,7 @@ impl<'c> RoleSession<'c> {
     /// Authorizes writing an object.
     pub fn authorize_object(&self, bucket: &str, key: &str) -> Result<(), String> {
         let action = Action { service: "s3", name: "PutObject" };
-        self.authorize(action, &format!("arn:aws:s3:::{bucket}/{key}"), None, &Keys::default())
+        self.authorize(action, &format!("arn:aws:s3:::{bucket}/{key}"), &())
     }
 
     /// Authorizes creating a log stream and writing to it. `tags` supplies the tags of the log group.
@@ -180,25 +172,10 @@ impl<'c> RoleSession<'c> {
         let arn = self.owner.arn("logs", format_args!("log-group:{group}:log-stream:{stream}"));
         ["CreateLogStream", "PutLogEvents"]
             .into_iter()
-            .try_for_each(|name| self.authorize(Action { service: "logs", name }, &arn, None, tags))
+            .try_for_each(|name| self.authorize(Action { service: "logs", name }, &arn, tags))
     }
 
-    fn authorize(
-        &self,
-        action: Action<'_>,
-        arn: &str,
-        policy: Option<&Policy>,
-        keys: &dyn Context,
-    ) -> Result<(), String> {
-        self.identity.authorize(self.catalog, action, arn, policy, keys, self.now_ms)
+    pub fn authorize(&self, action: Action<'_>, resource: &dyn Resource, keys: &dyn Context) -> Result<(), String> {
+        self.identity.authorize_on(self.catalog, action, resource, keys, self.now_ms)
     }
-}
-
-/// A stored policy that cannot be parsed was written by a newer release. Deny access to be safe.
-pub(super) fn parse(stored: &ResourcePolicy) -> Policy {
-    Policy::parse(&stored.document, Kind::Resource).unwrap_or_else(|_| Policy::deny_all())
-}
-
-pub(super) fn resource_tags(tags: &BTreeMap<String, String>) -> Keys {
-    Keys::default().with_resource_tags(tags)
 }

@@ -2,11 +2,11 @@
 //! alone, and so comes back after its visibility timeout.
 
 use super::{Source, poller::Poller};
-use crate::{InvokeError, InvokeOutcome};
+use crate::{InvokeError, InvokeOutcome, consumer::function_name};
 use bytes::Bytes;
 use futures::future::{Either, select};
-use stator_changelog::HOPS_MAX;
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, Holder};
+use stator_item::Lineage;
 use stator_lambda_model::{
     state::ProcessingResult,
     trigger::queue::{self, Message},
@@ -36,9 +36,12 @@ struct Record {
     id: String,
     /// The message group, in a FIFO queue.
     group: Option<Bytes>,
-    hops: u8,
+    lineage: Lineage,
     json: Bytes,
 }
+
+/// A message's id, and its record unless the filter rejects it. `None` if the message cannot be decoded.
+type Converted = Option<(String, Option<Bytes>)>;
 
 pub(super) struct Batch {
     poller: Arc<Poller>,
@@ -106,7 +109,8 @@ impl Batch {
             if !self.is_current().await {
                 return false;
             }
-            let filtered = self.add_records();
+            let Some(converted) = self.convert().await else { return false };
+            let filtered = self.add_records(converted);
             self.started = self.started.or((!self.is_empty()).then_some(received_at));
             self.poller.triggers.metrics.messages_filtered.inc_by(filtered.len() as u64);
             self.delete(&filtered).await;
@@ -119,34 +123,49 @@ impl Batch {
         let triggers = &self.poller.triggers;
         loop {
             match triggers.lease.catalog(self.messages().deadline(REQUEST_TIMEOUT)).await {
-                Ok(catalog) => return triggers.source(&catalog, self.poller.id).is_ok_and(|now| now == *self.source),
-                Err(_) => self.messages().environment.sleep(ERROR_PAUSE).await,
+                Some(catalog) => return triggers.source(&catalog, self.poller.id).is_ok_and(|now| now == *self.source),
+                None => self.messages().environment.sleep(ERROR_PAUSE).await,
             }
         }
     }
 
+    /// Returns the id and the record of each unchecked message, or `None` if the node is too busy to filter them.
+    async fn convert(&self) -> Option<Vec<Converted>> {
+        let (source, unchecked) = (self.source.clone(), self.unchecked.clone());
+        let convert = move || {
+            let record = |one: Message| (one.id.clone(), one.into_record(&source.queue_arn, &source.filter));
+            unchecked.iter().map(|stored| to_message(&source, stored).map(record)).collect()
+        };
+        if self.source.filter.accepts_all() {
+            return Some(convert());
+        }
+        let (mapping, by) = (Holder::of(&self.poller.id.0), self.messages().deadline(CALL_TIMEOUT));
+        self.while_hidden(Box::pin(self.messages().offload(mapping, by, convert))).await
+    }
+
     /// Turns the unchecked messages into records. Returns the receipts of those that match no filter.
-    fn add_records(&mut self) -> Vec<Receipt> {
+    fn add_records(&mut self, converted: Vec<Converted>) -> Vec<Receipt> {
         let (source, metrics) = (&self.source, &self.poller.triggers.metrics);
         let (mut filtered, mut withheld_groups) = (Vec::new(), BTreeSet::new());
-        for stored in std::mem::take(&mut self.unchecked) {
-            let (receipt, hops, group) = (stored.receipt(), stored.message.hops, stored.delivery.group.clone());
+        let resources = [function_name(&source.settings.function), &source.queue.lineage_name()];
+        for (stored, record) in std::mem::take(&mut self.unchecked).into_iter().zip(converted) {
+            let (receipt, lineage, group) = (stored.receipt(), stored.message.lineage, stored.delivery.group.clone());
             if group.as_ref().is_some_and(|group| withheld_groups.contains(group)) {
                 continue;
             }
-            let record = to_message(source, &stored)
-                .map(|one| (one.id.clone(), one.into_record(&source.queue_arn, &source.filter)));
             match record {
                 Some((_, None)) => filtered.push(receipt),
-                Some((id, Some(json))) if hops < HOPS_MAX || source.allows_recursion => {
+                Some((id, Some(json)))
+                    if resources.iter().all(|one| lineage.may_visit(one)) || source.allows_recursion =>
+                {
                     self.bytes += json.len();
                     metrics.buffered_bytes.inc_by(json.len() as i64);
-                    self.records.push(Record { receipt, id, group, hops, json });
+                    self.records.push(Record { receipt, id, group, lineage, json });
                 }
                 // As in Lambda, the message stays in the queue until its redrive policy or its retention removes it.
                 Some((id, Some(_))) => {
                     metrics.loops_stopped.inc();
-                    tracing::warn!(mapping = %self.poller.id, message = id, hops,
+                    tracing::warn!(mapping = %self.poller.id, message = id,
                         "withheld a message from a function, because it is part of a recursive loop");
                     withheld_groups.extend(group);
                 }
@@ -187,9 +206,8 @@ impl Batch {
         while is_held {
             let (triggers, function) = (&self.poller.triggers, &self.source.settings.function);
             let event = queue::event(self.records.iter().map(|record| &record.json[..]));
-            // Use the lowest count, as for a stream, so that no message gets a count above that of its real chain.
-            let hops = self.records.iter().map(|record| record.hops).min().unwrap_or(0).saturating_add(1);
-            let call = triggers.invoker.invoke(function, event, hops, self.messages().deadline(CALL_TIMEOUT));
+            let lineage = self.records.iter().map(|record| record.lineage).reduce(Lineage::common).unwrap_or_default();
+            let call = triggers.invoker.invoke(function, event, lineage, self.messages().deadline(CALL_TIMEOUT));
             match self.while_hidden(call).await {
                 Ok(InvokeOutcome::Succeeded(response)) => return Some(Some(response)),
                 Ok(InvokeOutcome::Failed { .. }) | Err(InvokeError::RecursiveLoop | InvokeError::DeadlinePassed) => {
@@ -221,7 +239,7 @@ impl Batch {
                 return output;
             }
             if let Either::Left((output, extension)) =
-                select(&mut call, pin!(self.hide_for(self.visibility_timeout()))).await
+                select(&mut call, pin!(self.hide(Action::Extend, self.visibility_timeout()))).await
             {
                 // Wait for the extension, because it could otherwise overwrite a later due time.
                 extension.await;
@@ -232,7 +250,7 @@ impl Batch {
 
     /// Makes the messages visible again at once.
     pub async fn release(&self) {
-        self.hide_for(Duration::ZERO).await;
+        self.hide(Action::Reschedule, Duration::ZERO).await;
     }
 
     /// Hides the records for `time`, and drops those that have expired or were received again. Returns `false` if none
@@ -240,7 +258,7 @@ impl Batch {
     ///
     /// A FIFO group keeps its order: once another receiver has claimed the group, all its receipts here are invalid.
     async fn renew(&mut self, time: Duration) -> bool {
-        let Some(valid) = self.hide_for(time).await else { return false };
+        let Some(valid) = self.hide(Action::Reschedule, time).await else { return false };
         let mut valid = valid.into_iter();
         self.records.retain(|_| valid.next() == Some(true));
         !self.is_empty()
@@ -248,11 +266,11 @@ impl Batch {
 
     /// Sets the visibility timeout of all messages, records first. Returns for each whether its receipt was valid, or
     /// `None` if the request failed.
-    async fn hide_for(&self, time: Duration) -> Option<Vec<bool>> {
+    async fn hide(&self, action: fn(DueTime) -> Action, time: Duration) -> Option<Vec<bool>> {
         let receipts =
             self.records.iter().map(|record| record.receipt).chain(self.unchecked.iter().map(Stored::receipt));
         let receipts: Vec<Receipt> = receipts.collect();
-        self.settle(&receipts, Action::Reschedule(DueTime::After(time.as_millis() as u64))).await.ok()
+        self.settle(&receipts, action(DueTime::After(time.as_millis() as u64))).await.ok()
     }
 
     async fn delete(&self, receipts: &[Receipt]) {

@@ -124,7 +124,7 @@ fn failed_event_reaches_a_bus_as_a_record_and_a_queue_as_a_dead_letter() {
             .await;
         let id = cluster.event("g", "\"<fail>\"").await;
         let [(first, event), (second, letter)]: [_; 2] = cluster.wait_for_sent(2).await.try_into().unwrap();
-        assert_eq!((&first, &second, letter.hops), (&bus, &queue, 1));
+        assert_eq!((&first, &second, letter.lineage.length()), (&bus, &queue, 1));
         let event = json(&event.body);
         assert_eq!(
             (&event["source"], &event["detail-type"]),

@@ -3,8 +3,9 @@
 use super::*;
 use crate::{FunctionCredentials, events::target::FunctionTarget};
 use stator_aws::arn::Owner;
-use stator_lambda_model::api::{generated::AddPermissionRequest, lineage, operation::add_permission};
+use stator_lambda_model::api::{generated::AddPermissionRequest, operation::add_permission};
 use stator_messages::Origin;
+use stator_messaging::AnyTarget;
 use stator_testkit::simulate;
 
 const DAY_MS: i64 = 86_400_000;
@@ -17,7 +18,7 @@ fn failed_event_is_retried_twice_after_the_delays_and_throttles_do_not_count() {
         let request_id = cluster.event("f", "\"<fail>\"").await;
         sleep(Duration::from_secs(10)).await;
         cluster.outside.has_no_capacity.store(false, Ordering::Relaxed);
-        cluster.wait_for_metric("invocation_events_dropped_total", 1).await;
+        cluster.wait_for_metric("discarded_total", 1).await;
         let runs = cluster.runs();
         assert_eq!(runs.iter().map(|run| &run.request_id).collect::<Vec<_>>(), [&request_id; 3]);
         assert_eq!(
@@ -119,7 +120,7 @@ fn target_accepts_a_service_only_for_the_source_that_the_functions_policy_names(
         let (target, function) = (FunctionTarget(cluster.functions().clone()), arn("lambda", "function:f"));
         let send = async |arn: &str, service: &str, source: &str| {
             let sender = Sender::service(&cluster.nodes.node(1).catalog(), service, source);
-            target.send(arn, &sender, vec![Envelope::default()], cluster.deadline()).await
+            target.send(&target.0.messages, arn, &sender, vec![Envelope::default()], cluster.deadline()).await
         };
         let (sns, topic) = ("sns.amazonaws.com", arn("sns", "orders"));
         assert!(matches!(send(&function, sns, &topic).await, Err(SendError::Denied(_))));
@@ -149,19 +150,34 @@ fn target_stores_a_batch_that_is_repeated_through_all_nodes_once() {
         let created_ms = cluster.functions().environment.clock.wall_ms();
         let envelope = |sequence: u64, body: Bytes| {
             let origin = Some(Origin { sender: "topic".into(), sequence, created_ms });
-            Envelope { id: sequence.into(), body, hops: 3, origin, ..Envelope::default() }
+            Envelope {
+                id: sequence.into(),
+                body,
+                lineage: stator_item::Lineage::of_loop("f", 3),
+                origin,
+                ..Envelope::default()
+            }
         };
         let batch = vec![envelope(1, "1".into()), envelope(2, vec![b'2'; 2 << 20].into()), envelope(3, "3".into())];
         for node in 1..=3 {
             let (target, function) =
                 (FunctionTarget(cluster.nodes.services(node).clone()), arn("lambda", "function:f"));
-            let results = target.send(&function, &Sender::trusted(), batch.clone(), cluster.deadline()).await.unwrap();
+            let results = target
+                .send(&target.0.messages, &function, &Sender::trusted(), batch.clone(), cluster.deadline())
+                .await
+                .unwrap();
             assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false]);
-            target.send(&function, &Sender::trusted(), batch[2..].to_vec(), cluster.deadline()).await.unwrap();
+            target
+                .send(&target.0.messages, &function, &Sender::trusted(), batch[2..].to_vec(), cluster.deadline())
+                .await
+                .unwrap();
         }
         sleep(Duration::from_secs(5)).await;
-        let mut runs: Vec<_> =
-            cluster.runs().into_iter().map(|run| (run.request_id, lineage::hops(&run.trace_id))).collect();
+        let mut runs: Vec<_> = cluster
+            .runs()
+            .into_iter()
+            .map(|run| (run.request_id, stator_item::Lineage::of_trace(&run.trace_id).length()))
+            .collect();
         runs.sort();
         assert_eq!(runs, [1, 3].map(|id| (stator_item::Uuid(id).to_string(), 4)));
     });

@@ -5,9 +5,8 @@ use crate::control::kinesis_mappings::latest;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use stator_catalog::{MappingId, ResizeChange, SystemTable};
-use stator_changelog::HOPS_MAX;
 use stator_commands::messages::ListEntities;
-use stator_item::Token;
+use stator_item::{Lineage, Token, lineage::VISITS_MAX};
 use stator_kinesis_model::state::{
     NewStream, Record, Stream, StreamChange, StreamId, StreamMode, StreamUpdate, Streams,
 };
@@ -69,10 +68,10 @@ impl<'c> TestStream<'c> {
 
     /// Puts records with these partition keys, data and hops, and returns their sequence numbers.
     async fn put_all(self, records: impl IntoIterator<Item = (String, String, u8)>) -> Vec<String> {
-        let new = |(partition_key, data, hops): (String, String, u8)| NewRecord {
+        let new = |(partition_key, data, visits): (String, String, u8)| NewRecord {
             record: Record { partition_key, data: data.into() },
             explicit_hash_key: None,
-            hops,
+            lineage: Lineage::of_loop("f", visits),
         };
         let (stream, records) = (self.get(), records.into_iter().map(new).collect());
         let stored =
@@ -212,7 +211,7 @@ fn mapping_passes_a_resharding_while_the_quota_is_used_up() {
         stream.put_all([("child".to_owned(), "x".repeat(200_000), 0)]).await;
         sleep(Duration::from_secs(2)).await;
         let record = Record { partition_key: "a".to_owned(), data: "refused".into() };
-        let records = vec![NewRecord { record, explicit_hash_key: None, hops: 0 }];
+        let records = vec![NewRecord { record, explicit_hash_key: None, lineage: Lineage::NONE }];
         let (messages, by) = (&cluster.functions().messages, cluster.deadline());
         let stored = stator_kinesis_service::shards::put(messages, &stream.get(), records, by).await;
         assert!(!matches!(stored.as_deref(), Ok([Ok(_)])), "the quota should be used up");
@@ -267,7 +266,7 @@ fn failing_and_looping_records_are_isolated_and_reported_to_the_destination() {
         let cluster = Cluster::start(1).await;
         let stream = TestStream::create(&cluster, "s", 7, 1).await;
         let numbers = stream.put(["a", "<fail>", "b"]).await;
-        stream.put_all([("loop", HOPS_MAX), ("c", 0)].map(|(key, hops)| (key.into(), key.into(), hops))).await;
+        stream.put_all([("loop", VISITS_MAX), ("c", 0)].map(|(key, visits)| (key.into(), key.into(), visits))).await;
         let on_failure = Some(Destination::QueueOrTopic(arn("sqs", "failures")));
         let settings = MappingSettings { bisects: true, retries_max: Some(1), on_failure, ..defaults() };
         stream.map(ID, KinesisStart::TrimHorizon, settings).await;

@@ -3,11 +3,8 @@
 use super::*;
 use serde_json::json;
 use stator_catalog::{MappingId, ResourcePolicy};
-use stator_changelog::HOPS_MAX;
-use stator_lambda_model::{
-    api::lineage,
-    state::{ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings},
-};
+use stator_item::{Lineage, lineage::VISITS_MAX};
+use stator_lambda_model::state::{ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings};
 use stator_messages::{Append, Mode};
 use stator_sqs_model::{
     api::message::{Content, message_id},
@@ -23,7 +20,7 @@ fn defaults() -> QueueMappingSettings {
 
 fn policy(effect: &str, action: &str) -> Option<ResourcePolicy> {
     let statement = json!({ "Effect": effect, "Principal": { "AWS": ROLE }, "Action": action, "Resource": "*" });
-    Some(ResourcePolicy { document: json!({ "Statement": [statement] }).to_string().into(), revision: 0 })
+    Some(ResourcePolicy::with_revision(json!({ "Statement": [statement] }).to_string().into(), 0))
 }
 
 /// Creates a queue that the functions' role may read. Its visibility timeout is five seconds.
@@ -43,10 +40,12 @@ async fn map(cluster: &Cluster, queue: &Queue, settings: QueueMappingSettings) {
     cluster.change(QueueMappingChange::Create(Box::new(mapping))).await;
 }
 
-/// Sends messages with these bodies and hops, and returns their ids. In a FIFO queue, a body starts with its group.
+/// Sends messages with these bodies and visits of the function, and returns their ids. In a FIFO queue, a body starts
+/// with its group.
 async fn send(cluster: &Cluster, queue: &Queue, bodies: impl IntoIterator<Item = (String, u8)>) -> Vec<String> {
-    let new = |(body, hops): (String, u8)| {
-        Content { group_id: Some(body[..1].to_owned()), ..Content::new(body) }.to_new_message(queue, None, hops)
+    let new = |(body, visits): (String, u8)| {
+        let lineage = Lineage::of_loop("f", visits);
+        Content { group_id: Some(body[..1].to_owned()), ..Content::new(body) }.to_new_message(queue, None, lineage)
     };
     let settings = Some(Queues::default().settings(queue));
     let append = Append { settings, settings_version: None, messages: bodies.into_iter().map(new).collect() };
@@ -204,11 +203,15 @@ fn message_of_a_recursive_loop_stays_in_the_queue_while_others_are_processed() {
     simulate(6, async {
         let cluster = Cluster::start(1).await;
         let queue = create_queue(&cluster, "q").await;
-        send(&cluster, &queue, [("loop".to_owned(), HOPS_MAX), ("last".to_owned(), HOPS_MAX - 1)]).await;
+        send(&cluster, &queue, [("loop".to_owned(), VISITS_MAX), ("last".to_owned(), VISITS_MAX - 1)]).await;
         map(&cluster, &queue, defaults()).await;
         cluster.wait_for_metric("queue_triggers_loops_stopped_total", 2).await;
-        let runs: Vec<_> = cluster.runs().iter().map(|run| (bodies(run), lineage::hops(&run.trace_id))).collect();
-        assert_eq!(runs, [(vec!["last".to_owned()], HOPS_MAX)]);
+        let runs: Vec<_> = cluster
+            .runs()
+            .iter()
+            .map(|run| (bodies(run), stator_item::Lineage::of_trace(&run.trace_id).length()))
+            .collect();
+        assert_eq!(runs, [(vec!["last".to_owned()], VISITS_MAX)]);
         cluster.change_function("f", FunctionChangeKind::SetRecursion { allows_recursion: true }).await;
         wait_for_depth(&cluster, &queue, 0).await;
     });

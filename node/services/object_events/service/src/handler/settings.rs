@@ -22,6 +22,8 @@ use std::{sync::Arc, time::Duration};
 
 /// The time for the first listing of a bucket. SDKs wait a minute for a response.
 const FIRST_LISTING_TIMEOUT: Duration = Duration::from_secs(45);
+/// The pause before the second listing, which confirms the changes in a folder.
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
 /// The prefix that is listed to check that a bucket exists. It is unlikely to have objects, so the listing is cheap.
 const CHECKED_PREFIX: &str = "aws/s3/none/";
 
@@ -172,6 +174,9 @@ impl Request<'_> {
         let change =
             BucketChange { name: self.bucket.to_owned(), update, random: gateway.environment.random.next_u128() };
         let (old, new) = (buckets.0.get(self.bucket), buckets.after(&change));
+        if let Some(old) = old.filter(|old| old.poll_interval_s().is_some()) {
+            self.finish_polls(old.entity).await;
+        }
         let (by, mut first) = (gateway.deadline_in(FIRST_LISTING_TIMEOUT), None);
         match new {
             // List before the change, so that a bucket that cannot be polled is refused.
@@ -196,6 +201,24 @@ impl Request<'_> {
             self.complete_first_listing(bucket.entity, by).await?;
         }
         Ok(Some(bucket.entity))
+    }
+
+    /// Stores the events of all earlier uploads, so that they follow the rules of their time. A failure does not stop
+    /// the change, because the settings of a bucket that the store has lost must remain changeable.
+    async fn finish_polls(&self, entity: EntityId) {
+        let (gateway, mut unconfirmed, mut polls) = (self.call.gateway, Unconfirmed::new(), 0);
+        let by = gateway.deadline_in(FIRST_LISTING_TIMEOUT);
+        while polls < 2 && gateway.environment.clock.elapsed() < by.0 {
+            match self.poller.poll((self.bucket, entity), &mut unconfirmed, by).await {
+                Ok(()) if unconfirmed.is_empty() => return,
+                Ok(()) => polls += 1,
+                Err(error) if error.is_conflict() => {}
+                Err(error) => {
+                    return tracing::warn!(bucket = self.bucket, %error, "cannot poll a bucket before its change");
+                }
+            }
+            gateway.environment.sleep(CONFIRMATION_DELAY).await;
+        }
     }
 
     /// Polls until a listing is stored. This is needed after a failed request, or if the controller has interfered.

@@ -6,9 +6,8 @@ use crate::{
 };
 use serde_json::Value;
 use stator_aws::{ErrorResponse, arn::Owner, model::Timestamp};
-use stator_eventbridge_model::delivery::{
-    AGE_MAX, RETRIES_MAX, RetryPolicy, TargetKind, check_dead_letter_queue, check_target,
-};
+use stator_eventbridge_model::delivery::{TargetKind, check_dead_letter_queue, check_target};
+use stator_messages::retry::{AGE_MAX, RETRIES_MAX, RetryPolicy};
 
 /// The most bytes in a target's `Input`, as at AWS.
 pub const INPUT_BYTES_MAX: usize = 256 << 10;

@@ -1,10 +1,8 @@
 //! The definition of a schedule, and the times of its runs.
 
 use serde::{Deserialize, Serialize};
-use stator_eventbridge_model::{
-    delivery::RetryPolicy,
-    schedule_expression::{Expression, ExpressionError},
-};
+use stator_eventbridge_model::schedule_expression::{Expression, ExpressionError};
+use stator_messages::retry::RetryPolicy;
 
 /// The definition of a schedule.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

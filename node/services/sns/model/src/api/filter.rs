@@ -6,17 +6,12 @@ use crate::{
     api::message::{AttributeKind, Message},
     state::{Protocol, Subscription, attribute},
 };
-use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
-use stator_lambda_model::trigger::filter::{Filter, PATTERN_CHARACTERS_MAX};
+use stator_patterns::{Budget, Filter, PATTERN_CHARACTERS_MAX};
 use std::cell::OnceCell;
-
-pub use stator_lambda_model::trigger::filter::Budget;
 
 const KEYS_MAX: usize = 5;
 const COMBINATIONS_MAX: usize = 150;
-/// The most comparisons of one policy with one message. Long arrays in a message could otherwise occupy a thread.
-const MATCH_STEPS_MAX: u64 = 100_000;
 const OR: &str = "$or";
 
 /// A validated filter policy.
@@ -24,27 +19,15 @@ const OR: &str = "$or";
 pub struct FilterPolicy {
     pattern: Filter,
     applies_to_body: bool,
-    /// The top-level keys of all alternatives.
-    names: Vec<String>,
-}
-
-/// A message's body or attributes as JSON.
-enum Parsed {
-    /// An object, and the names of the attributes that it lacks because they are unrepresentable.
-    Object(Value, Vec<String>),
-    /// Valid JSON that a [`Value`] cannot hold: it has an unpaired surrogate, a huge number or too many levels.
-    Unrepresentable,
-    /// No attributes, or a body that is not a JSON object.
-    Absent,
 }
 
 /// A message in the forms that filter policies match. Each form is built at most once.
 pub struct FilterInput<'a> {
     message: &'a Message,
-    attributes: OnceCell<Parsed>,
-    default_body: OnceCell<Parsed>,
+    attributes: OnceCell<Option<Value>>,
+    default_body: OnceCell<Option<Value>>,
     /// The bodies of a message with a text for each protocol, indexed by the protocol.
-    bodies: [OnceCell<Parsed>; Protocol::ALL.len()],
+    bodies: [OnceCell<Option<Value>>; Protocol::ALL.len()],
 }
 
 impl FilterPolicy {
@@ -61,13 +44,12 @@ impl FilterPolicy {
         if combinations(&object, 1) > COMBINATIONS_MAX {
             return Err(format!("Filter policy is too complex: it may have {COMBINATIONS_MAX} combinations of values"));
         }
-        let names = names(&object);
         let compact = Value::from(object).to_string();
         if compact.chars().count() > PATTERN_CHARACTERS_MAX {
             return Err(format!("a filter policy may have {PATTERN_CHARACTERS_MAX} characters, without white space"));
         }
         let pattern = Filter::parse([compact.as_str()]).map_err(|error| error.to_string())?;
-        Ok(FilterPolicy { pattern, applies_to_body, names })
+        Ok(FilterPolicy { pattern, applies_to_body })
     }
 
     /// Parses the subscription's policy, if it has one.
@@ -77,32 +59,22 @@ impl FilterPolicy {
     }
 
     /// Returns whether a subscription with this protocol receives the message. As in AWS, no policy matches a message
-    /// without attributes, or a body that is not a JSON object. A message that takes too many comparisons matches, so
-    /// that it is not lost. So does one for which the policy needs valid JSON that a [`Value`] cannot hold.
+    /// without attributes, or a body that is not a JSON object.
     pub fn matches(&self, input: &FilterInput<'_>, protocol: Protocol) -> bool {
-        self.matches_within(input, protocol, &mut Budget(u64::MAX)) != Some(false)
+        self.matches_within(input, protocol, &mut Budget { ..Budget::UNLIMITED }) != Some(false)
     }
 
     /// Like [`matches`](FilterPolicy::matches), but subtracts its comparisons from a budget that policies share.
     /// Returns `None` once that is spent.
     pub fn matches_within(&self, input: &FilterInput<'_>, protocol: Protocol, shared: &mut Budget) -> Option<bool> {
         let message = input.message;
-        let parse = || parse_body(message.text_for(protocol));
+        let parse = || stator_patterns::read(message.text_for(protocol)).filter(Value::is_object);
         let json = match self.applies_to_body {
             true if message.texts.contains_key(&protocol) => input.bodies[protocol as usize].get_or_init(parse),
             true => input.default_body.get_or_init(parse),
             false => input.attributes.get_or_init(|| attribute_values(message)),
         };
-        let json = match json {
-            Parsed::Object(json, omitted) if !self.names.iter().any(|name| omitted.contains(name)) => json,
-            Parsed::Object(..) | Parsed::Unrepresentable => return Some(true),
-            Parsed::Absent => return Some(false),
-        };
-        let limit = MATCH_STEPS_MAX.min(shared.0);
-        let mut own = Budget(limit);
-        let is_match = self.pattern.matches_within(json, &mut own) != Some(false);
-        shared.0 -= limit - own.0;
-        (shared.0 > 0).then_some(is_match)
+        json.as_ref().map_or(Some(false), |json| self.pattern.matches_within(json, shared))
     }
 }
 
@@ -113,33 +85,13 @@ impl<'a> FilterInput<'a> {
     }
 }
 
-/// Returns whether a text is valid JSON that starts with `bracket`.
-fn is_json(text: &str, bracket: char) -> bool {
-    text.trim_start().starts_with(bracket) && serde_json::from_str::<IgnoredAny>(text).is_ok()
-}
-
-fn parse_body(text: &str) -> Parsed {
-    match serde_json::from_str(text) {
-        Ok(object) => Parsed::Object(Value::Object(object), Vec::new()),
-        Err(_) if is_json(text, '{') => Parsed::Unrepresentable,
-        Err(_) => Parsed::Absent,
-    }
-}
-
 /// Returns the attributes as a JSON object, without binary values and malformed arrays.
-fn attribute_values(message: &Message) -> Parsed {
-    let mut omitted = Vec::new();
+fn attribute_values(message: &Message) -> Option<Value> {
     let values = message.attributes.iter().filter_map(|(name, attribute)| {
         let text = std::str::from_utf8(&attribute.value).ok()?;
         let value = match attribute.kind()? {
             AttributeKind::String => text.into(),
-            AttributeKind::StringArray => {
-                let array = serde_json::from_str::<Vec<Value>>(text).ok();
-                if array.is_none() && is_json(text, '[') {
-                    omitted.push(name.clone());
-                }
-                Value::Array(array?)
-            }
+            AttributeKind::StringArray => stator_patterns::read(text).filter(Value::is_array)?,
             AttributeKind::Number => {
                 serde_json::from_str(text).ok().or_else(|| text.parse::<f64>().ok().map(Value::from))?
             }
@@ -147,17 +99,12 @@ fn attribute_values(message: &Message) -> Parsed {
         };
         Some((name.clone(), value))
     });
-    let object = Value::Object(values.collect());
-    if message.attributes.is_empty() { Parsed::Absent } else { Parsed::Object(object, omitted) }
+    (!message.attributes.is_empty()).then(|| Value::Object(values.collect()))
 }
 
 /// Returns the policies that a `$or` member lists.
 fn alternatives(object: &Map<String, Value>) -> impl Iterator<Item = &Map<String, Value>> {
     object.get(OR).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object)
-}
-
-fn names(object: &Map<String, Value>) -> Vec<String> {
-    object.keys().cloned().chain(alternatives(object).flat_map(names)).collect()
 }
 
 fn is_nested(object: &Map<String, Value>) -> bool {

@@ -169,7 +169,7 @@ impl Topic {
                 if expected_revision.is_some_and(|expected| expected != revision) {
                     return Err(TopicRefusal::Conflict);
                 }
-                self.policy = document.map(|document| ResourcePolicy { document, revision });
+                self.policy = document.map(|document| ResourcePolicy::with_revision(document, revision));
             }
             Update::Tag(tags) => self.tags.extend(tags),
             Update::Untag(keys) => keys.iter().for_each(|key| drop(self.tags.remove(key))),

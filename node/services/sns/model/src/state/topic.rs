@@ -2,7 +2,10 @@
 
 use crate::state::Id;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{ResourcePolicy, Secret};
+use stator_aws::arn::Owner;
+use stator_catalog::{Catalog, ResourcePolicy, Secret};
+use stator_iam::Resource;
+use stator_policy::{Action, find_tag};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The estimated size of a topic or subscription apart from its texts.
@@ -178,5 +181,24 @@ impl Subscription {
     /// Returns whether the subscription was not confirmed in time.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         matches!(self.state(), ConfirmationState::Pending { expiry_ms } if expiry_ms <= now_ms)
+    }
+}
+
+impl Resource for Topic {
+    fn arn(&self, owner: &Owner) -> String {
+        crate::api::names::topic_arn(owner, &self.name)
+    }
+
+    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        self.policy.as_ref()
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.tags, key)
+    }
+
+    /// The root can always repair a policy that locks everyone out.
+    fn exempts_root(&self, action: Action<'_>) -> bool {
+        matches!(action.name, "GetTopicAttributes" | "SetTopicAttributes")
     }
 }

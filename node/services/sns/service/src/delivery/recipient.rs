@@ -40,14 +40,14 @@ pub(super) struct Recipient {
 }
 
 impl Recipient {
-    /// Returns `None` if the catalog lacks the cluster's identity or the delivering node.
+    /// Returns `None` if the catalog lacks the delivering node.
     pub fn new(
         catalog: &Catalog,
         (topic, subscription): (Arc<Topic>, Arc<Subscription>),
         settings: &Settings,
         node: NodeId,
     ) -> Option<Recipient> {
-        let owner = entities::owner_of(catalog)?;
+        let owner = stator_iam::owner_of(catalog);
         let scheme = if settings.is_tls { "https" } else { "http" };
         let own_url = || Some(format!("{scheme}://{}", catalog.node(node)?.info.client_address));
         Some(Recipient {
@@ -64,7 +64,7 @@ impl Recipient {
         is_true(self.subscription.attribute(RAW_MESSAGE_DELIVERY))
     }
 
-    /// Returns the message with this number for a queue or a function, without its hops and its origin. The error is
+    /// Returns the message with this number for a queue or a function, without its lineage and its origin. The error is
     /// the reason why it cannot be delivered.
     pub fn envelope(&self, payload: Payload, number: u64, destination: Destination) -> Result<Envelope, String> {
         let message = payload.message.as_ref().ok_or("a confirmation goes only to its endpoint")?;
@@ -73,9 +73,7 @@ impl Recipient {
         let mut envelope = Envelope::default();
         envelope.body = match destination {
             Destination::DeadLetterQueue if !is_valid_in_queue(message, protocol) => {
-                // JSON escapes all other characters that a queue refuses.
-                let json = self.notification((&payload, message), number, destination);
-                String::from_utf8_lossy(&json).replace('\u{FFFE}', r"\ufffe").replace('\u{FFFF}', r"\uffff").into()
+                self.notification((&payload, message), number, destination).into()
             }
             _ if self.is_raw() && fits_queue => {
                 let attributes = message.attributes.clone().into_iter();

@@ -3,16 +3,20 @@
 //! Source: Amazon SNS Developer Guide, "HTTP/HTTPS headers" and "Amazon SNS message delivery retries".
 
 use super::{
-    Deliverer, dead_letter,
+    Deliverer,
     recipient::{Destination, Recipient},
 };
 use crate::entities::{self, Attempt, Payload, Route};
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, header};
 use parking_lot::Mutex;
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, Holder};
 use stator_item::Uuid;
-use stator_messages::{Action, DueTime};
+use stator_messages::{
+    Action, DueTime,
+    retry::{ErrorCode, Failure},
+};
+use stator_messaging::Targets;
 use stator_sns_model::{
     api::{
         delivery_policy::{DeliveryPolicy, RETRY_TIME_MAX},
@@ -30,6 +34,12 @@ use std::{
 
 /// The time for the lookup, the connection and the response's head together. AWS waits as long.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// The most bytes of all requests in flight.
+pub(super) const MEMORY_BYTES: usize = if cfg!(test) { 8 << 20 } else { 64 << 20 };
+/// JSON makes a text at most this many times longer.
+const EXPANSION_MAX: usize = 6;
+/// The time by which a request may precede its place in the rate, because due times are not exact.
+const RATE_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// The network access of HTTP deliveries. The caller drops a future that takes too long. Errors are for the log, and
 /// must not quote the request.
@@ -48,18 +58,25 @@ pub trait HttpClient: Debug + Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<StatusCode, String>>;
 }
 
-/// Spaces the requests of subscriptions with `maxReceivesPerSecond`. Holds the next free time of each busy one.
+/// Spaces the requests of subscriptions with `maxReceivesPerSecond`. For each busy one, it holds the next time that no
+/// delivery has reserved, and the next time that no request has used.
 #[derive(Default)]
-pub(super) struct Pacer(Mutex<BTreeMap<Id, Duration>>);
+pub(super) struct Pacer(Mutex<BTreeMap<Id, (Duration, Duration)>>);
 
 impl Pacer {
-    /// Reserves the next free time, and returns the wait for it. Returns `None` if that exceeds [`RETRY_TIME_MAX`].
-    fn reserve(&self, subscription: Id, per_second: u32, now: Duration) -> Option<Duration> {
-        let mut free_times = self.0.lock();
-        free_times.retain(|_, free| *free > now);
-        let free = free_times.entry(subscription).or_insert(now);
-        let wait = Some(*free - now).filter(|wait| *wait <= RETRY_TIME_MAX)?;
-        *free += Duration::from_secs(1) / per_second.max(1);
+    /// Returns zero if a request may be sent now. Otherwise reserves the next free time and returns the wait for it, or
+    /// `None` if that exceeds [`RETRY_TIME_MAX`]. A reservation is not enough, because after an outage many are due.
+    fn wait(&self, subscription: Id, per_second: u32, has_reserved: bool, now: Duration) -> Option<Duration> {
+        let (mut all, interval) = (self.0.lock(), Duration::from_secs(1) / per_second.max(1));
+        all.retain(|_, (unreserved, _)| *unreserved > now);
+        let (unreserved, unused) = all.entry(subscription).or_insert((now, now));
+        if *unreserved == now || has_reserved && *unused <= now + RATE_TOLERANCE {
+            *unused = now.max(*unused) + interval;
+            *unreserved = (*unreserved).max(*unused);
+            return Some(Duration::ZERO);
+        }
+        let wait = Some(*unreserved - now).filter(|wait| *wait <= RETRY_TIME_MAX)?;
+        *unreserved += interval;
         Some(wait)
     }
 }
@@ -68,6 +85,7 @@ impl Deliverer {
     /// Makes one attempt, and returns the action for the delivery. Returns `None` if the node is stopping.
     pub(super) async fn call_webhook(
         &self,
+        (targets, route): (&Targets, &stator_messaging::Route<'_>),
         recipient: &Arc<Recipient>,
         (payload, stored_bytes): (Payload, usize),
         attempt: Attempt,
@@ -81,8 +99,8 @@ impl Deliverer {
         let retry = |wait: Duration, attempt| {
             Action::Retry(DueTime::After(wait.as_millis() as u64), entities::encode(&Route::Webhook(id, attempt)))
         };
-        if let Some(per_second) = policy.receives_per_second().filter(|_| !attempt.is_paced) {
-            match self.pacer.reserve(id, per_second, environment.clock.elapsed()) {
+        if let Some(per_second) = policy.receives_per_second() {
+            match self.pacer.wait(id, per_second, attempt.is_paced, environment.clock.elapsed()) {
                 Some(Duration::ZERO) => {}
                 wait => {
                     return Some(retry(
@@ -92,7 +110,8 @@ impl Deliverer {
                 }
             }
         }
-        let Some(_memory) = environment.timeout(TIMEOUT, self.request_memory.reserve(id, stored_bytes)).await else {
+        let memory = self.request_memory.take(Holder::of(&id.0), EXPANSION_MAX * stored_bytes);
+        let Some(_memory) = environment.timeout(TIMEOUT, memory).await else {
             // The endpoint got no request, so this is not a failure.
             return Some(retry(Duration::ZERO, Attempt { is_paced: false, ..attempt }));
         };
@@ -101,7 +120,9 @@ impl Deliverer {
         let response = environment.timeout(TIMEOUT, self.post(&recipient.subscription.endpoint.0, request)).await;
         let (reason, may_retry) = match response.unwrap_or_else(|| Err("the request timed out".to_owned())) {
             Ok(status) if status.is_success() => {
-                self.count(recipient, "delivered", usize::from(!is_confirmation));
+                if !is_confirmation {
+                    targets.count(route, "delivered");
+                }
                 return Some(Action::Delete);
             }
             Ok(status) => {
@@ -111,13 +132,18 @@ impl Deliverer {
             Err(reason) => (reason, true),
         };
         let Some(wait) = policy.retry_policy().delay(attempt.failures).filter(|_| may_retry) else {
-            if !is_confirmation && !self.is_current(recipient).await {
-                return Some(dead_letter(recipient));
+            if is_confirmation {
+                tracing::warn!(subscription = route.arn, reason, "cannot ask an endpoint to confirm its subscription");
+                return Some(Action::Delete);
             }
-            return Some(self.give_up(recipient, !is_confirmation, &reason));
+            // The subscription may have gained a dead-letter queue, which the next attempt finds.
+            if !targets.is_current(route).await {
+                return Some(Action::Redirect(entities::encode(&Route::DeadLetter(id))));
+            }
+            return Some(targets.give_up(route, &Failure::new(ErrorCode::FromTarget, &reason)));
         };
         tracing::warn!(subscription = recipient.subscription_arn, reason, "an HTTP delivery failed; will retry");
-        self.count(recipient, "retried", 1);
+        targets.count(route, "retried");
         Some(retry(wait, Attempt { failures: attempt.failures + 1, is_paced: false }))
     }
 

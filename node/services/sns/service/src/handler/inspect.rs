@@ -30,7 +30,7 @@ pub(super) async fn inspect(request: &Request<'_>) -> Result<Vec<u8>, QueryError
         // Reading the messages reveals as much as a subscription would.
         request.call.check_not_denied(action("Subscribe"), &resource, &())?;
     }
-    let topic = resource.topic.ok_or_else(|| refusal_error(TopicRefusal::NoSuchTopic))?;
+    let topic = resource.map_err(|_| refusal_error(TopicRefusal::NoSuchTopic))?;
 
     let webhooks = topic.webhooks().map(|webhook| entities::entity(WEBHOOK, webhook.id));
     let all: Vec<_> = [entities::entity(TOPIC, topic.id)].into_iter().chain(webhooks).collect();

@@ -9,15 +9,14 @@ use super::{
 };
 use crate::{
     entities,
-    publisher::{Freshness, INLINE_BUDGET, Overloaded, Publication},
+    publisher::{Freshness, Overloaded, Publication},
 };
 use stator_aws::{
     Error,
     query::{Parameters, QueryError},
 };
 use stator_gateway::Call;
-use stator_item::Uuid;
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
+use stator_item::{Lineage, Uuid};
 use stator_messages::Appended;
 use stator_messaging::Repeatable;
 use stator_sns_model::{
@@ -96,13 +95,14 @@ async fn store(
     messages: Validated,
 ) -> Result<Option<Vec<EntryResult>>, QueryError> {
     let (call, publisher) = (request.call, &request.sns.publisher);
-    let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
-    let hops = trace.filter(|_| call.may_report_hops()).map_or(0, lineage::hops);
-    let trace_id = trace.map(lineage::without_hops).filter(|trace| (1..=TRACE_BYTES_MAX).contains(&trace.len()));
+    let trace = call.trace();
+    let lineage = call.lineage();
+    let trace_id =
+        trace.map(|trace| Lineage::NONE.in_trace(trace)).filter(|trace| (1..=TRACE_BYTES_MAX).contains(&trace.len()));
 
     // For each valid message, its id and whether it is part of the write.
     let (mut routed, mut new_messages) = (Vec::new(), Vec::new());
-    let (mut budget, deadline) = (INLINE_BUDGET, call.gateway.request_deadline());
+    let (mut budget, deadline) = (stator_patterns::Budget::INLINE, call.gateway.request_deadline());
     let repeatable = call.head.extensions.get::<Repeatable>();
     for (index, message) in messages.into_iter().enumerate() {
         routed.push(match message {
@@ -110,7 +110,7 @@ async fn store(
                 let (id, origin) = repeatable.map(|request| request.entry(index)).unzip();
                 let random_id = || Uuid::random(call.gateway.environment.random.next_u128()).0;
                 let id = id.or_else(|| (!topic.is_fifo()).then(random_id));
-                let publication = Publication { id, message, trace_id: trace_id.clone(), hops, origin };
+                let publication = Publication { id, message, trace_id: trace_id.clone(), lineage, origin };
                 let new = publisher.route(topic, publication, &mut budget, deadline).await;
                 let new = new.map_err(|Overloaded| Error::Throttled(Overloaded::MESSAGE.to_owned()))?;
                 Ok((id, new.map(|new| new_messages.push(new)).is_some()))

@@ -1,46 +1,20 @@
 //! One SNS request with the catalog that it reads, and the steps that all operations share.
 
 use super::Sns;
-use crate::entities;
 use stator_aws::{
     Error,
     arn::Owner,
     model::{Input, ToJson},
     query::{HasLayout, Parameters, QueryError},
 };
-use stator_catalog::{Catalog, CatalogRefusal, ResourcePolicy};
-use stator_gateway::{Action, Call, Keys, Resource, find_tag};
+use stator_catalog::{Catalog, CatalogRefusal};
+use stator_gateway::{Action, Call, Keys};
 use stator_messages::{EntityId, Refusal};
 use stator_messaging::{Messages, MessagesError};
 use stator_sns_model::{
     api::{Operation, generated::errors, names, refusal_error},
     state::{Topic, TopicChange, TopicRefusal, Topics, Update},
 };
-
-/// A topic as the resource of an action. It may not exist.
-pub(super) struct TopicResource<'a> {
-    pub name: &'a str,
-    pub topic: Option<&'a Topic>,
-}
-
-impl Resource for TopicResource<'_> {
-    fn arn(&self, owner: &Owner) -> String {
-        names::topic_arn(owner, self.name)
-    }
-
-    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        self.topic?.policy.as_ref()
-    }
-
-    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
-        find_tag(&self.topic?.tags, key)
-    }
-
-    /// The root can always replace a policy that locks everybody out.
-    fn exempts_root(&self, action: Action<'_>) -> bool {
-        ["GetTopicAttributes", "SetTopicAttributes"].contains(&action.name)
-    }
-}
 
 pub(super) struct Request<'r> {
     pub sns: &'r Sns,
@@ -65,7 +39,7 @@ impl<'r> Request<'r> {
         operation: Operation,
         parameters: &'r Parameters,
     ) -> Result<Request<'r>, Error> {
-        let owner = entities::owner_of(catalog).ok_or_else(Error::unavailable)?;
+        let owner = call.gateway.owner()?;
         let now_ms = call.gateway.environment.clock.wall_ms();
         Ok(Request { sns, call, catalog, topics: catalog.section(), owner, operation, now_ms, parameters })
     }
@@ -78,8 +52,9 @@ impl<'r> Request<'r> {
         &self.sns.publisher.messages
     }
 
-    pub fn resource<'a>(&'a self, name: &'a str) -> TopicResource<'a> {
-        TopicResource { name, topic: self.topics.get(name).map(|topic| &**topic) }
+    /// Returns a topic as the resource of an action, or its ARN if it does not exist.
+    pub fn resource(&self, name: &str) -> Result<&'r Topic, String> {
+        self.topics.get(name).map(|topic| &**topic).ok_or_else(|| names::topic_arn(&self.owner, name))
     }
 
     /// Authorizes the operation on the topic with this name, and returns the topic if it exists. A caller that is

@@ -8,6 +8,7 @@ use crate::entities::{self, Attempt, Payload, Route, WEBHOOK};
 use stator_aws::{Error, pagination, query::QueryError};
 use stator_catalog::Secret;
 use stator_gateway::{ANY_RESOURCE, Keys};
+use stator_item::Lineage;
 use stator_messages::{Append, NewMessage};
 use stator_policy::{Caller, Kind, Policy};
 use stator_sns_model::{
@@ -122,8 +123,13 @@ async fn request_confirmation(request: &Request<'_>, topic: &Topic, subscription
     let payload =
         Payload { id, published_ms: request.now_ms, topic_version: topic.version, trace_id: None, message: None };
     let deliveries = vec![Route::Webhook(subscription, Attempt::default()).delivery()];
-    let message =
-        NewMessage { body: entities::encode(&payload), hops: 0, deduplication_id: None, origin: None, deliveries };
+    let message = NewMessage {
+        body: entities::encode(&payload),
+        lineage: Lineage::NONE,
+        deduplication_id: None,
+        origin: None,
+        deliveries,
+    };
     let append =
         Append { settings: Some(entities::webhook_settings()), settings_version: None, messages: vec![message] };
     let appending =

@@ -59,7 +59,7 @@ fn with_attributes(mut topic: Topic, given: &Attributes) -> Result<Topic, QueryE
             topic.attributes.extend(value.map(|value| (name.clone(), value)));
         } else if !value.is_empty() {
             access_policy::check(value)?;
-            topic.policy = Some(ResourcePolicy { document: value.as_str().into(), revision: 0 });
+            topic.policy = Some(ResourcePolicy::with_revision(value.as_str().into(), 0));
         }
     }
     Ok(topic)

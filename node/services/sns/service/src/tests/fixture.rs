@@ -12,7 +12,7 @@ use stator_cluster::{CatalogPredicate, ChangeError, Deadline, Node, Tables};
 use stator_environment::BoxFuture;
 use stator_gateway::{Authentication, Gateway, GatewayDeps, Peer, Probes, Services};
 use stator_item::{TableId, Token};
-use stator_messaging::{Envelope, Messages, Messaging, SendError, SendResults, Sender, Target};
+use stator_messaging::{Envelope, Messages, Messaging, SendError, SendResults, Sender};
 use stator_signer::Signer;
 use stator_sns_model::state::Topics;
 use stator_testkit_nodes::{ACCOUNT_ID, REGION, TIMEOUT, TestNodes, wait_until};
@@ -55,9 +55,10 @@ impl Queues {
     }
 }
 
-impl Target for Queues {
+impl stator_messaging::AnyTarget for Queues {
     fn send<'a>(
         &'a self,
+        _: &'a stator_messaging::Messages,
         arn: &'a str,
         _: &'a Sender,
         messages: Vec<Envelope>,
@@ -248,9 +249,9 @@ impl Cluster {
         let (target, webhook_hosts) = (queues.clone(), AllowedHosts(vec!["*.example".parse().unwrap()]));
         let settings = Settings { webhook_hosts, http_client: Some(web.clone()), ..Settings::default() };
         let nodes = TestNodes::start(count, move |jobs, registry| {
-            let mut messaging = Messaging::new(jobs, &Default::default());
+            let mut messaging = Messaging::new(jobs, &Default::default(), registry);
             messaging.add_target("sqs", target.clone());
-            start_jobs(jobs, &mut messaging, &settings, registry);
+            start_jobs(jobs, &mut messaging, &settings);
             messaging.start(jobs, registry);
             let (node, environment) = (jobs.node.clone(), jobs.node.environment().clone());
             let tables = Arc::new(LaggingTables { node: node.clone(), frozen: Mutex::default() });
@@ -292,8 +293,7 @@ impl Cluster {
         self.nodes.running().into_iter().find(|id| Tables::leads(&**self.nodes.node(*id), table, entity.token)).unwrap()
     }
 
-    pub fn deliveries(&self, protocol: &str, outcome: &str) -> u64 {
-        self.nodes.metric(&format!(r#"stator_sns_deliveries_total{{protocol="{protocol}",outcome="{outcome}"}}"#))
-            as u64
+    pub fn deliveries(&self, outcome: &str) -> u64 {
+        self.nodes.metric(&format!(r#"stator_messages_deliveries_total{{kind="topic",outcome="{outcome}"}}"#)) as u64
     }
 }

@@ -26,7 +26,10 @@ pub fn parse_any(body: &[u8]) {
         run(body, |input: AddPermissionRequest| permissions::add(&owner, &mut queue(), &input));
         run(body, |input: SendMessageRequest| {
             let outgoing = Outgoing::from(input);
-            assert_eq!(Content::decode(&outgoing.to_new_message(&queue(), 0)?.body), Ok(outgoing.content));
+            assert_eq!(
+                Content::decode(&outgoing.to_new_message(&queue(), Default::default())?.body),
+                Ok(outgoing.content)
+            );
             Ok(())
         });
         run(body, |input: DeleteMessageRequest| receipt::decode(queue().entity, &input.receipt_handle).map(drop));

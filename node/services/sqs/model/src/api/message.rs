@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use stator_aws::arn::Owner;
 use stator_format::FormatError;
-use stator_item::Uuid;
+use stator_item::{Lineage, Uuid};
 use stator_messages::{DueTime, EntityId, Mode, NewDelivery, NewMessage, Stored};
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ impl Content {
     }
 
     /// Returns the message to append to a queue. `delay_s` replaces the queue's delay.
-    pub fn to_new_message(&self, queue: &Queue, delay_s: Option<u64>, hops: u8) -> NewMessage {
+    pub fn to_new_message(&self, queue: &Queue, delay_s: Option<u64>, lineage: Lineage) -> NewMessage {
         // The messages of a standard queue are not ordered, even if they have a group.
         let group = self.group_id.as_ref().filter(|_| queue.is_fifo());
         let deduplication_id = group.map(|group| match queue.fifo.deduplicates_per_group {
@@ -105,7 +105,7 @@ impl Content {
         let delivery =
             NewDelivery { mode: Mode::Pull, target: Bytes::new(), group: group.cloned().map(Into::into), due };
         let body = stator_format::encode(self, self.bytes() as usize + 128).into();
-        NewMessage { body, hops, deduplication_id, origin: None, deliveries: vec![delivery] }
+        NewMessage { body, lineage, deduplication_id, origin: None, deliveries: vec![delivery] }
     }
 
     fn effective_deduplication_id(&self) -> String {

@@ -33,7 +33,7 @@ const SHARED_ACTIONS: [&str; 9] = [
 pub(crate) fn checked_policy(document: &str) -> Result<ResourcePolicy, SqsError> {
     let checked = Policy::parse(document, Kind::Resource).and_then(|policy| policy.validate());
     checked.map_err(|error| invalid_value("Policy", error.to_string().trim_end_matches('.')))?;
-    Ok(ResourcePolicy { document: document.into(), revision: 0 })
+    Ok(ResourcePolicy::with_revision(document.into(), 0))
 }
 
 /// Returns the statements of a queue's policy, and its other members.

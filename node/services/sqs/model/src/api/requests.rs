@@ -13,7 +13,7 @@ use crate::{
     state::{MESSAGE_BYTES_MAX, Queue, VISIBILITY_TIMEOUT_MAX_S},
 };
 use stator_aws::tags::{self, Tags};
-use stator_item::Uuid;
+use stator_item::{Lineage, Uuid};
 use stator_messages::NewMessage;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -129,7 +129,7 @@ impl From<SendMessageRequest> for Outgoing {
 
 impl Outgoing {
     /// Returns the message to append to `queue`, or the reason why the queue does not accept it.
-    pub fn to_new_message(&self, queue: &Queue, hops: u8) -> Result<NewMessage, SqsError> {
+    pub fn to_new_message(&self, queue: &Queue, lineage: Lineage) -> Result<NewMessage, SqsError> {
         self.content.check(queue)?;
         let is_trace = |(name, one): (&String, &Attribute)| name == TRACE_ATTRIBUTE && one.data_type == "String";
         if !self.system_attributes.iter().all(is_trace) {
@@ -143,7 +143,7 @@ impl Outgoing {
             }
             delay_s => delay_s.filter(|_| !queue.is_fifo()),
         };
-        Ok(self.content.to_new_message(queue, delay_s, hops))
+        Ok(self.content.to_new_message(queue, delay_s, lineage))
     }
 
     /// Returns the result for the client, once the message has this number in `queue`.

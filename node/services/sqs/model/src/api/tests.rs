@@ -40,7 +40,7 @@ proptest! {
     fn content_survives_its_encoding(id: Option<u128>, body: String, value: Vec<u8>, group_id: Option<String>) {
         let attributes = [("a".to_owned(), Attribute { data_type: "Binary".to_owned(), value: value.into() })].into();
         let content = Content { id, attributes, group_id, ..Content::new(body) };
-        let stored = content.to_new_message(&Queue::new("q.fifo", 1, 0), None, 0).body;
+        let stored = content.to_new_message(&Queue::new("q.fifo", 1, 0), None, Default::default()).body;
         prop_assert_eq!(Content::decode(&stored), Ok(content));
     }
 }
@@ -122,7 +122,7 @@ fn send_of_an_invalid_message_fails_with_its_code() {
         request.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
         let outgoing = Outgoing::from(SendMessageRequest::parse(request.to_string().as_bytes()).unwrap());
         assert_eq!(
-            code(outgoing.to_new_message(&Queue::new(queue, 1, 0), 0)),
+            code(outgoing.to_new_message(&Queue::new(queue, 1, 0), Default::default())),
             expected,
             "{:.200}",
             request.to_string()

@@ -1,8 +1,11 @@
 //! The definition of a queue. Defaults and limits are those of the SQS API Reference, "CreateQueue".
 
 use serde::{Deserialize, Serialize};
-use stator_catalog::ResourcePolicy;
+use stator_aws::arn::Owner;
+use stator_catalog::{Catalog, ResourcePolicy};
+use stator_iam::Resource;
 use stator_messages::EntityId;
+use stator_policy::{Action, find_tag};
 use std::collections::BTreeMap;
 
 /// The [kind](EntityId::kind) of the entity that holds a queue's messages.
@@ -124,6 +127,11 @@ impl Route {
 }
 
 impl Queue {
+    /// Returns the name under which a lineage counts a dead letter's visits of the queue.
+    pub fn lineage_name(&self) -> String {
+        format!("queue/{}", self.name)
+    }
+
     /// Returns a queue with the default attributes. `random` must be a random number.
     pub fn new(name: &str, random: u128, now_ms: u64) -> Queue {
         Queue {
@@ -180,5 +188,24 @@ mod entity_words {
     pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<EntityId, D::Error> {
         let [token, high, low] = <[u64; 3]>::deserialize(input)?;
         Ok(EntityId { token: Token(token), id: u128::from(high) << 64 | u128::from(low) })
+    }
+}
+
+impl Resource for Queue {
+    fn arn(&self, owner: &Owner) -> String {
+        crate::api::queue_arn(owner, &self.name)
+    }
+
+    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
+        self.policy.as_ref()
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
+        find_tag(&self.tags, key)
+    }
+
+    /// The root can always repair a policy that locks everyone out.
+    fn exempts_root(&self, action: Action<'_>) -> bool {
+        matches!(action.name, "GetQueueUrl" | "GetQueueAttributes" | "SetQueueAttributes")
     }
 }

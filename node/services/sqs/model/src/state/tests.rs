@@ -18,7 +18,7 @@ fn get(catalog: &Catalog, name: &str) -> Queue {
 }
 
 fn policy(document: &str) -> Option<ResourcePolicy> {
-    Some(ResourcePolicy { document: document.into(), revision: 0 })
+    Some(ResourcePolicy::with_revision(document.into(), 0))
 }
 
 fn with_dead_letters(name: &str, random: u128) -> Queue {

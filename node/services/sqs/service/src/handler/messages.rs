@@ -1,13 +1,13 @@
 //! The operations on messages. Each sends one command to the queue's partition, and uses this node's copy of the
 //! catalog unless that leads to a failure.
 
-use super::request::{Found, QueueResource, Request, failed};
+use super::request::{Found, Request, failed};
 use crate::entity::{self, SEND_ATTEMPTS_MAX};
 use futures::FutureExt;
 use stator_aws::{Error, model::ToJson};
 use stator_catalog::Catalog;
+use stator_environment::Holder;
 use stator_gateway::wait_for_end_of_overdraft;
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
 use stator_messages::{Action, Appended, DueTime, Mode, NewMessage, Refusal, Settlement, Stored};
 use stator_messaging::{MessagesError, ReceiveOptions, Repeatable};
 use stator_sqs_model::{
@@ -94,25 +94,25 @@ impl Request<'_> {
         Ok(SendMessageBatchResult { failed, successful })
     }
 
-    /// Adds the sender and the request's trace header to messages. Returns the request's hops, if its sender may
-    /// report them.
-    fn add_sender(&self, all: &mut [Outgoing]) -> Result<u8, SqsError> {
+    /// Adds the sender and the request's trace header to messages.
+    fn add_sender(&self, all: &mut [Outgoing]) -> Result<(), SqsError> {
         let sender_id = match self.call.identity()? {
             Some(identity) => identity.caller.user_id(),
             None => self.call.gateway.owner()?.account_id,
         };
-        let trace = self.call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
+        let trace = self.call.trace();
         for Outgoing { content, .. } in all {
             content.sender_id.clone_from(&sender_id);
             if content.trace_header.is_none() {
                 content.trace_header = trace.filter(|trace| Content::is_trace_header(trace)).map(str::to_owned);
             }
         }
-        Ok(trace.map(lineage::hops).filter(|hops| *hops > 0 && self.call.may_report_hops()).unwrap_or(0))
+        Ok(())
     }
 
     async fn send_all(&self, url: &str, mut all: Vec<Outgoing>) -> Result<Results<SendMessageResult>, SqsError> {
-        let (name, hops, metrics) = (queue_name_of_url(url)?, self.add_sender(&mut all)?, &self.sqs.metrics);
+        let (name, lineage, metrics) = (queue_name_of_url(url)?, self.call.lineage(), &self.sqs.metrics);
+        self.add_sender(&mut all)?;
         let repeatable = self.call.head.extensions.get::<Repeatable>();
         for (index, one) in all.iter_mut().enumerate() {
             one.content.id = repeatable.map(|request| request.entry(index).0);
@@ -121,7 +121,7 @@ impl Request<'_> {
             let Found { catalog, queue } = self.queue_for_attempt(name, attempt).await?;
             let (valid, results) = valid_entries(all.iter().enumerate().map(|(index, one)| {
                 let origin = repeatable.map(|request| request.entry(index).1);
-                Ok(NewMessage { origin, ..one.to_new_message(&queue, hops)? })
+                Ok(NewMessage { origin, ..one.to_new_message(&queue, lineage)? })
             }));
             if attempt == 0 && valid.len() < all.len() {
                 continue;
@@ -165,7 +165,8 @@ impl Request<'_> {
         wait_for_end_of_overdraft(self.call).await?;
         let (gateway, mut queue) = (self.call.gateway, self.cached_queue(name).await?.queue);
         let wait_s = parameters.wait_s.unwrap_or(queue.receive_wait_s);
-        let permit = (wait_s > 0 && !self.sqs.settings.shutdown.is_cancelled()).then(|| gateway.long_poll_permit());
+        let permit = (wait_s > 0 && !self.sqs.settings.shutdown.is_cancelled())
+            .then(|| gateway.long_poll_permit(Holder::of(&queue.entity.id)));
         let clock = &gateway.environment.clock;
         let until = clock.elapsed() + Duration::from_secs(if matches!(permit, Some(Some(_))) { wait_s } else { 0 });
         let deliveries = loop {
@@ -196,7 +197,7 @@ impl Request<'_> {
     fn is_access_revoked(&self, queue: &Queue) -> bool {
         let catalog = self.messages.tables.catalog();
         let current = catalog.section::<Queues>().with_entity(queue.entity).map_or(queue, |current| current.as_ref());
-        !self.call.is_still_allowed(self.action, &QueueResource::of(current), &())
+        !self.call.is_still_allowed(self.action, current, &())
     }
 
     /// Receives messages. A long poll also ends when its client has gone or has lost its permission, or the node shuts

@@ -1,6 +1,6 @@
 //! The operations on the definitions of queues.
 
-use super::request::{Found, QueueResource, Request, action, failed, sentence};
+use super::request::{Found, Request, action, failed, sentence};
 use crate::entity;
 use stator_aws::{Error, pagination};
 use stator_catalog::Catalog;
@@ -68,10 +68,10 @@ fn check_redrive_policy(
     // AWS asks for no permission, but a caller must not empty or fill a queue that denies it.
     if let Some(old) = old {
         for operation in [Operation::ReceiveMessage, Operation::DeleteMessage] {
-            request.call.check_not_denied(action(operation), &QueueResource::of(old), &())?;
+            request.call.check_not_denied(action(operation), old, &())?;
         }
     }
-    Ok(request.call.check_not_denied(action(Operation::SendMessage), &QueueResource::of(target), &())?)
+    Ok(request.call.check_not_denied(action(Operation::SendMessage), target, &())?)
 }
 
 pub(super) async fn create_queue(
@@ -85,9 +85,9 @@ pub(super) async fn create_queue(
     for _ in 0..CHANGE_ATTEMPTS_MAX {
         let catalog = request.call.refresh().await?;
         let existing = catalog.section::<Queues>().get(&name).map(Arc::as_ref);
-        request.call.authorize_with(request.action, &QueueResource(&name, existing), &keys)?;
+        request.call.authorize_with(request.action, &request.resource(&name, existing)?, &keys)?;
         if !tags.is_empty() {
-            request.call.authorize_with(action(Operation::TagQueue), &QueueResource(&name, existing), &keys)?;
+            request.call.authorize_with(action(Operation::TagQueue), &request.resource(&name, existing)?, &keys)?;
         }
         let mut queue = Queue::new(&name, request.messages.environment.random.next_u128(), request.now_ms());
         attributes::set_initial(&owner, &mut queue, &given)?;
@@ -227,7 +227,7 @@ pub(super) async fn get_url(request: &Request<'_>, input: GetQueueUrlRequest) ->
 }
 
 pub(super) async fn list_queues(request: &Request<'_>, input: ListQueuesRequest) -> Result<ListQueuesResult, SqsError> {
-    request.call.authorize(request.action, &QueueResource("", None))?;
+    request.call.authorize(request.action, &request.resource("", None)?)?;
     let (catalog, prefix) =
         (request.messages.tables.newest(request.deadline()).await, input.queue_name_prefix.unwrap_or_default());
     let matching = catalog.section::<Queues>().iter().filter(|queue| queue.name.starts_with(&prefix));

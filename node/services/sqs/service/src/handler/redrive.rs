@@ -1,7 +1,7 @@
 //! The operations on message move tasks. Source of their permissions: SQS Developer Guide, "Configuring queue
 //! permissions for dead-letter queue redrive".
 
-use super::request::{Found, QueueResource, Request, action, failed};
+use super::request::{Found, Request, action, failed};
 use crate::move_tasks::{COMMIT_ATTEMPTS_MAX, MoveTask, MoveTasks, SOURCE_OPERATIONS, Status, TASKS_MAX};
 use stator_aws::{Error, arn::Owner};
 use stator_item::Uuid;
@@ -51,7 +51,7 @@ async fn find_source(
 ) -> Result<Found, SqsError> {
     let found = request.latest_queue(name.ok_or_else(|| not_found(parameter))?).await;
     let found = found.map_err(|error| if error == SqsError::no_such_queue() { not_found(parameter) } else { error })?;
-    implied.iter().try_for_each(|one| request.call.authorize(action(*one), &QueueResource::of(&found.queue)))?;
+    implied.iter().try_for_each(|one| request.call.authorize(action(*one), &found.queue))?;
     Ok(found)
 }
 
@@ -64,12 +64,11 @@ fn destinations(
 ) -> Result<Vec<EntityId>, SqsError> {
     let send = action(Operation::SendMessage);
     let Some(name) = name else {
-        let allowed =
-            queues.sources_of(&source.name).filter(|one| request.call.is_allowed(send, &QueueResource::of(one), &()));
+        let allowed = queues.sources_of(&source.name).filter(|one| request.call.is_allowed(send, *one, &()));
         let allowed: Vec<_> = allowed.map(|queue| queue.entity).collect();
         return match queues.sources_of(&source.name).next() {
             Some(denied) if allowed.is_empty() => {
-                request.call.authorize(send, &QueueResource::of(denied))?;
+                request.call.authorize(send, denied)?;
                 Ok(vec![denied.entity])
             }
             Some(_) => Ok(allowed),
@@ -77,7 +76,7 @@ fn destinations(
         };
     };
     let destination = queues.get(name).map(AsRef::as_ref);
-    request.call.authorize(send, &QueueResource(name, destination))?;
+    request.call.authorize(send, &request.resource(name, destination)?)?;
     let destination = destination.ok_or_else(|| not_found("DestinationArn"))?;
     if destination.name == source.name || destination.is_fifo() != source.is_fifo() {
         return Err(SqsError::invalid("The destination must be another queue of the same type as the source."));

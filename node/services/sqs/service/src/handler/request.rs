@@ -4,10 +4,10 @@
 
 use super::Sqs;
 use http::header::HOST;
-use stator_aws::{Error, arn::Owner};
-use stator_catalog::{Catalog, ResourcePolicy};
+use stator_aws::Error;
+use stator_catalog::Catalog;
 use stator_cluster::Deadline;
-use stator_gateway::{Action, Call, Keys, Resource, find_tag};
+use stator_gateway::{Action, Call, Keys};
 use stator_messages::Refusal;
 use stator_messaging::{Messages, MessagesError};
 use stator_sqs_model::{
@@ -28,34 +28,6 @@ pub(super) struct Request<'a> {
 pub(super) struct Found {
     pub catalog: Arc<Catalog>,
     pub queue: Arc<Queue>,
-}
-
-/// A queue as an IAM resource: its name, and its definition if it exists.
-pub(super) struct QueueResource<'a>(pub &'a str, pub Option<&'a Queue>);
-
-impl<'a> QueueResource<'a> {
-    pub fn of(queue: &'a Queue) -> QueueResource<'a> {
-        QueueResource(&queue.name, Some(queue))
-    }
-}
-
-impl Resource for QueueResource<'_> {
-    fn arn(&self, owner: &Owner) -> String {
-        queue_arn(owner, self.0)
-    }
-
-    fn policy<'a>(&'a self, _: &'a Catalog) -> Option<&'a ResourcePolicy> {
-        self.1?.policy.as_ref()
-    }
-
-    fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
-        find_tag(&self.1?.tags, key)
-    }
-
-    /// The root can always repair a policy that locks everyone out.
-    fn exempts_root(&self, action: Action<'_>) -> bool {
-        matches!(action.name, "GetQueueUrl" | "GetQueueAttributes" | "SetQueueAttributes")
-    }
 }
 
 /// Returns the IAM action of an operation.
@@ -106,7 +78,7 @@ impl<'a> Request<'a> {
     pub async fn cached_queue(&self, name: &str) -> Result<Found, SqsError> {
         let catalog = self.messages.tables.catalog();
         let queue = catalog.section::<Queues>().get(name).cloned();
-        match queue.filter(|queue| self.call.is_allowed(self.action, &QueueResource::of(queue), &())) {
+        match queue.filter(|queue| self.call.is_allowed(self.action, queue, &())) {
             Some(queue) => Ok(Found { catalog, queue }),
             None => Box::pin(self.latest_queue(name)).await,
         }
@@ -129,8 +101,14 @@ impl<'a> Request<'a> {
 
     fn authorized(&self, catalog: Arc<Catalog>, name: &str, keys: &Keys) -> Result<Found, SqsError> {
         let queue = catalog.section::<Queues>().get(name).cloned();
-        self.call.authorize_with(self.action, &QueueResource(name, queue.as_deref()), keys)?;
+        self.call.authorize_with(self.action, &self.resource(name, queue.as_deref())?, keys)?;
         Ok(Found { catalog, queue: queue.ok_or_else(SqsError::no_such_queue)? })
+    }
+
+    /// Returns a queue as the resource of an action, or its ARN if it does not exist.
+    pub fn resource<'q>(&self, name: &str, queue: Option<&'q Queue>) -> Result<Result<&'q Queue, String>, Error> {
+        let owner = self.call.gateway.owner()?;
+        Ok(queue.ok_or_else(|| queue_arn(&owner, name)))
     }
 
     /// Returns the URL of a queue without its name.

@@ -2,11 +2,11 @@ use super::*;
 use crate::target::{QueueTarget, split_into_writes};
 use stator_item::Uuid;
 use stator_messages::{Mode, Origin};
-use stator_messaging::{Attribute, Envelope, SendError, SendResults, Sender, Target};
+use stator_messaging::{AnyTarget, Attribute, Envelope, SendError, SendResults, Sender};
 use stator_testkit::simulate;
 
 async fn send(api: &Api, arn: &str, sender: &Sender, all: Vec<Envelope>) -> Result<SendResults, SendError> {
-    QueueTarget::new(api.messages.clone()).send(arn, sender, all, api.gateway.request_deadline()).await
+    QueueTarget(api.messages.clone()).send(&api.messages, arn, sender, all, api.gateway.request_deadline()).await
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn target_stores_a_repeated_batch_once_and_stops_after_its_invalid_messages() {
             id: number.into(),
             body: if matches!(number, 2 | 3) { vec![0xFF].into() } else { "a".into() },
             attributes: [("a".to_owned(), attribute.clone())].into(),
-            hops: 7,
+            lineage: stator_item::Lineage::of_loop("f", 7),
             origin: Some(Origin { sender: "topic".into(), sequence: number, created_ms: api.messages.age_ms() }),
             ..Envelope::default()
         };
@@ -64,7 +64,7 @@ fn target_stores_a_repeated_batch_once_and_stops_after_its_invalid_messages() {
         send(api, &arn("q"), &Sender::trusted(), (4..=7).map(envelope).collect()).await.unwrap();
         let found =
             api.messages.inspect(api.queue("q").entity, Mode::Pull, 1, api.gateway.request_deadline()).await.unwrap();
-        assert_eq!((found.stats.ready, found.peeked[0].message.hops), (5, 7));
+        assert_eq!((found.stats.ready, found.peeked[0].message.lineage.length()), (5, 7));
         assert_eq!(api.receive("q", 0).await[0]["MessageId"], Uuid(1).to_string());
     });
 }
@@ -72,6 +72,9 @@ fn target_stores_a_repeated_batch_once_and_stops_after_its_invalid_messages() {
 #[test]
 fn batch_that_is_too_large_for_one_write_is_split() {
     let content = stator_sqs_model::api::message::Content { body: "x".repeat(900_000), ..Default::default() };
-    let parts = split_into_writes(std::iter::repeat_n(content.to_new_message(&Queue::new("q", 1, 0), None, 0), 9));
+    let parts = split_into_writes(std::iter::repeat_n(
+        content.to_new_message(&Queue::new("q", 1, 0), None, Default::default()),
+        9,
+    ));
     assert_eq!(parts.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 1]);
 }

@@ -77,6 +77,8 @@ pub enum WorkflowChange {
     RestoreActivity(Arc<Activity>),
     /// Records that the executions of the deleted state machine with this id are removed.
     FinishDeletion(u64),
+    /// Sets [`Workflows::retention_ms`].
+    SetRetention(u64),
 }
 
 /// The result of a creation or an update. Without it, the result is `Done` or `Unchanged`.
@@ -125,6 +127,7 @@ impl Workflows {
             WorkflowChange::Delete(ResourceName::Machine(name)) => {
                 self.deleted_machines.extend(self.machines.remove(&name).map(|machine| machine.id));
             }
+            WorkflowChange::SetRetention(retention_ms) => self.retention_ms = retention_ms,
             WorkflowChange::FinishDeletion(id) => _ = self.deleted_machines.remove(&id),
             WorkflowChange::Delete(ResourceName::Activity(name)) => drop(self.activities.remove(&name)),
             WorkflowChange::Tag { resource, set, remove } => {

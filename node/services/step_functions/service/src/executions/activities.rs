@@ -61,7 +61,7 @@ pub(super) async fn enqueue(
     };
     let body = TaskToken::for_resource(&caller.identity, task, activity.id).to_string().into();
     let deliveries = vec![NewDelivery { mode: Mode::Pull, target: Bytes::new(), group: None, due: DueTime::After(0) }];
-    let message = NewMessage { body, hops: caller.hops, deduplication_id: None, origin: None, deliveries };
+    let message = NewMessage { body, lineage: caller.lineage, deduplication_id: None, origin: None, deliveries };
     let append = Append { settings: Some(SETTINGS), settings_version: None, messages: vec![message] };
     messages.append(entity(&activity), append, by).await?;
     Ok(Ok(Json::from(Value::Null)))

@@ -1,9 +1,7 @@
 //! Runs the calls of an execution's tasks, each in a task of its own.
 
 use super::{
-    Error, Executions, REQUEST_TIMEOUT, activities,
-    capacity::Permit,
-    children,
+    Error, Executions, REQUEST_TIMEOUT, activities, children,
     interpreter::runtime_failure,
     records::Identity,
     token::{request_id, unique_id},
@@ -11,7 +9,8 @@ use super::{
 use crate::tasks::{LogDestination, TaskCall};
 use futures::FutureExt;
 use stator_cluster::Deadline;
-use stator_environment::ScopedTask;
+use stator_environment::{ScopedTask, Share};
+use stator_item::Lineage;
 use stator_messages::Origin;
 use stator_messaging::retry_delay;
 use stator_step_functions_model::{
@@ -31,13 +30,13 @@ pub(super) struct Caller {
     pub identity: Arc<Identity>,
     pub role_arn: String,
     /// The hops of the execution's tasks.
-    pub hops: u8,
+    pub lineage: Lineage,
     /// The time at which the execution times out.
     pub deadline_ms: u64,
 }
 
 /// The input with which a call has returned, and the memory that it occupies.
-pub(super) type Returned = (Input, Option<Permit>);
+pub(super) type Returned = (Input, Option<Share>);
 
 /// The calls that one node has started for an execution, until their tasks are no longer running.
 pub(super) struct Calls {
@@ -72,7 +71,7 @@ impl Calls {
         self.started.retain(|id, _| running.iter().any(|task| task.id == *id));
     }
 
-    pub fn start(&mut self, caller: Caller, task: Task, memory: Permit) {
+    pub fn start(&mut self, caller: Caller, task: Task, memory: Share) {
         let (id, sender, tasks) = (task.id, self.sender.clone(), caller.executions.environment().tasks.clone());
         let is_function = match &*task.resource {
             Resource::Integration(integration) => integration.service == "lambda",
@@ -112,7 +111,7 @@ impl Caller {
                     role_arn: &self.role_arn,
                     request_id: request_id(identity, task.id),
                     origin: if identity.is_express { origin.short_lived() } else { origin },
-                    hops: self.hops,
+                    lineage: self.lineage,
                     trace_id: identity.trace_id.as_deref(),
                     deadline: executions.messages.deadline(time),
                 };

@@ -63,7 +63,7 @@ fn parse<'a>(caller: &Caller, task: &'a Task) -> Result<(&'a str, Start), Failur
     let trace_id = text("TraceHeader")?.or(caller.identity.trace_id.as_deref());
     let trace_id = trace_id.filter(|id| id.len() <= 256 && id.is_ascii()).map(str::to_owned);
     let request_id = request_id(&caller.identity, task.id);
-    Ok((arn, Start { name: name.map(str::to_owned), input, trace_id, hops: caller.hops, request_id }))
+    Ok((arn, Start { name: name.map(str::to_owned), input, trace_id, lineage: caller.lineage, request_id }))
 }
 
 /// Makes one attempt to start a task's child. Every attempt has the same request id, so at most one child starts.

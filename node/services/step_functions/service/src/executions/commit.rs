@@ -13,7 +13,8 @@ use super::{
 };
 use bytes::Bytes;
 use stator_cluster::Deadline;
-use stator_messages::{Commit, DueTime, Header, NewMessage};
+use stator_item::Lineage;
+use stator_messages::{Commit, DueTime, Header, NewMessage, Priority};
 use stator_messaging::retry_delay;
 use stator_step_functions_model::language::{
     Context, Disposition, Event, EventType, Input, Json, Task, encode_events, split_events,
@@ -28,9 +29,9 @@ const FIRST_LISTING_DELAY_MS: u64 = 500;
 const DELETION_DELAY_MS: u64 = 1_000;
 /// The number of deferrals after which their delay stays at eight seconds.
 const DEFERRALS_MAX: u32 = 6;
-/// An execution that has passed a Wait state and is this old is not in a runaway loop, and its hops start again at 0.
+/// An execution that has passed a Wait state and is this old is not in a runaway loop, and its lineage starts again.
 /// So a long-running workflow can continue as a new execution any number of times.
-const HOPS_RESET_AGE_MS: u64 = 10_000;
+const LINEAGE_RESET_AGE_MS: u64 = 10_000;
 /// The largest difference between two clocks that is not treated as a jump.
 const CLOCK_SKEW_MS: u64 = 60_000;
 /// The group of the status events, which keeps them in order and lets the bus drop repetitions.
@@ -114,10 +115,10 @@ fn encode_rows(Execution { head, state, .. }: &mut Execution, steps: &mut Steps)
     steps.rows.extend(changes.written.into_iter().map(|(id, row)| (state_row(id), Some(row.into()))));
     steps.rows.extend(changes.deleted.into_iter().map(|id| (state_row(id), None)));
     progress.state_bytes = state.size_bytes() as u64;
-    if steps.now_ms >= head.identity.started_ms + HOPS_RESET_AGE_MS
+    if steps.now_ms >= head.identity.started_ms + LINEAGE_RESET_AGE_MS
         && steps.events.iter().any(|event| event.event_type == EventType::WaitStateExited)
     {
-        progress.hops = 0;
+        progress.lineage = Lineage::NONE;
     }
     if head.identity.is_express || steps.events.is_empty() {
         return;
@@ -167,7 +168,7 @@ pub(super) fn build(executions: &Executions, execution: &mut Execution, steps: &
         delete: is_closing && execution.head.identity.is_express && messages.is_empty(),
         messages,
         // Each execution closes once. If it could not, a full node would keep it running.
-        is_exempt_from_quota: is_closing,
+        priority: if is_closing { Priority::Exempt } else { Priority::Client },
         ..Commit::default()
     }
 }
@@ -187,11 +188,11 @@ pub(super) fn build_first(
     head.progress.first_listing = is_listed_as_running.then_some(first_number + 3);
     let mut commit = build(executions, execution, steps, options);
     let (identity, due) = (&*execution.head.identity, DueTime::At(execution.head.progress.timer_ms));
-    commit.messages.insert(0, pushed_message(Bytes::new(), None, due, 0));
+    commit.messages.insert(0, pushed_message(Bytes::new(), None, due, Lineage::NONE));
     commit.states.push((IDENTITY_ROW, Some(encode(identity))));
     commit.states.extend(identity.stores_data().then(|| (INPUT_ROW, Some(encode(&StoredInput(input.clone()))))));
     let (create, first_number) = (Some(SETTINGS), Some(first_number));
-    Commit { create, first_number, reschedules: Vec::new(), is_exempt_from_quota: false, ..commit }
+    Commit { create, first_number, reschedules: Vec::new(), priority: Priority::Retained, ..commit }
 }
 
 fn timer_ms(Execution { head, state, .. }: &Execution, now_ms: u64) -> u64 {
@@ -208,7 +209,7 @@ fn timer_ms(Execution { head, state, .. }: &Execution, now_ms: u64) -> u64 {
 fn notices(executions: &Executions, execution: &Execution, steps: &Steps, is_retained: bool) -> Vec<NewMessage> {
     let (identity, progress, mut messages) = (&execution.head.identity, &execution.head.progress, Vec::new());
     let mut add = |notice: Notice, group, delay_ms| {
-        messages.push(pushed_message(encode(&notice), group, DueTime::After(delay_ms), progress.hops));
+        messages.push(pushed_message(encode(&notice), group, DueTime::After(delay_ms), progress.lineage));
     };
     if !steps.statuses.is_empty() {
         let (summary, is_closed) = (progress.summary(identity), progress.closed.is_some());

@@ -2,7 +2,7 @@
 
 use super::{
     Error, Executions, REQUEST_TIMEOUT, Status, Summary, children, deletion, is_machine_deleted, listing,
-    records::{EXECUTION, Notice},
+    records::{EXECUTION, Notice, machine_hash},
     runner::{self, Command},
     status_events, store,
 };
@@ -39,6 +39,10 @@ impl EntityHandler for Deliveries {
         EXECUTION
     }
 
+    fn resource_of(&self, entity: EntityId) -> u128 {
+        machine_hash(entity)
+    }
+
     fn push<'a>(&'a self, batch: &'a Batch, targets: &'a Targets) -> BoxFuture<'a, Vec<Settlement>> {
         Box::pin(async move {
             let Some(stored) = batch.deliveries.first() else { return Vec::new() };
@@ -51,7 +55,7 @@ impl EntityHandler for Deliveries {
                 };
             }
             match self.deliver(batch, stored, targets).await {
-                Ok(()) => batch.settle_all(&Action::Delete),
+                Ok(settlements) => settlements,
                 Err(error) => {
                     self.executions.failures.record(None, &error, self.executions.environment().clock.elapsed());
                     batch.retry_all()
@@ -66,7 +70,7 @@ impl Deliveries {
         Deliveries { executions, is_catalog_unavailable: false.into(), catalog_probe: Default::default() }
     }
 
-    async fn deliver(&self, batch: &Batch, stored: &Stored, targets: &Targets) -> Result<(), Error> {
+    async fn deliver(&self, batch: &Batch, stored: &Stored, targets: &Targets) -> Result<Vec<Settlement>, Error> {
         let (executions, deadline) = (&self.executions, || self.executions.messages.deadline(REQUEST_TIMEOUT));
         match decode(&stored.message.body)? {
             Notice::List { machine_id, machine_name, summary, version, expiry_ms } => {
@@ -81,7 +85,9 @@ impl Deliveries {
                 }
                 Ok(())
             }
-            Notice::StatusEvent(summary) => status_events::send(executions, (batch, stored), summary, targets).await,
+            Notice::StatusEvent(summary) => {
+                return status_events::send(executions, (batch, stored), summary, targets).await;
+            }
             Notice::ResultForParent(summary) => self.send_result(batch.entity, summary).await,
             Notice::StopChildren(all) => {
                 // One unavailable partition must not keep the children in the others running.
@@ -92,7 +98,8 @@ impl Deliveries {
                 }
                 result
             }
-        }
+        }?;
+        Ok(batch.settle_all(&Action::Delete))
     }
 
     /// Updates the node's catalog from its leader. During an outage most calls fail at once, because waiting notices

@@ -3,7 +3,7 @@
 use super::{
     Description, Error, Executions, Start, Status, TestRequest,
     calls::{Caller, Calls, log_events},
-    capacity::{Permit, call_bytes, overloaded, parsed_bytes},
+    capacity::{call_bytes, overloaded, parsed_bytes},
     interpreter::{Cost, INLINE_BYTES_MAX, Interpreter, panic_failure, runtime_failure},
     records::{Identity, Progress, execution_entity},
     revisions::{self, Program},
@@ -11,6 +11,7 @@ use super::{
 };
 use crate::metrics::StatusLabel;
 use stator_cluster::Deadline;
+use stator_environment::{Holder, Share};
 use stator_item::Uuid;
 use stator_step_functions_model::{
     api::arns,
@@ -33,12 +34,12 @@ impl Executions {
         if !machine.is_express {
             return Err(Error::StateMachineTypeNotSupported("StartSyncExecution needs an Express state machine."));
         }
-        start::check_hops(request.hops)?;
-        let memory = self.capacity.in_memory.try_reserve(call_bytes(&request.input)).ok_or_else(overloaded)?;
+        let (lineage, holder) = (start::visit(request.lineage, &machine.name)?, Holder::of(&machine.name));
+        let memory = self.capacity.in_memory.try_take(holder, call_bytes(&request.input)).ok_or_else(overloaded)?;
         let program = revisions::of_machine(self, machine, self.messages.deadline(THREAD_TIMEOUT)).await?;
         let identity = Arc::new(start::identity(self, machine, &request, None));
-        let (role_arn, hops) = (program.revision.configuration.role_arn.clone(), request.hops + 1);
-        let caller = Caller { executions: self.clone(), identity: identity.clone(), role_arn, hops, deadline_ms: 0 };
+        let role_arn = program.revision.configuration.role_arn.clone();
+        let caller = Caller { executions: self.clone(), identity: identity.clone(), role_arn, lineage, deadline_ms: 0 };
         let (run, (sender, ended)) = (SyncRun { caller, program, calls: Calls::new() }, oneshot::channel());
         let input = request.input.clone();
         let task = async move { drop((sender.send(run.run(input).await), memory)) };
@@ -50,16 +51,20 @@ impl Executions {
 
     /// Runs one state, including its task or its wait, for at most five minutes.
     pub async fn test_state(self: &Arc<Self>, test: StateTest, request: TestRequest) -> Result<TestResult, Error> {
-        start::check_hops(request.hops)?;
+        let lineage = start::visit(request.lineage, TEST_MACHINE)?;
         if test.task().is_some() && request.role_arn.is_none() {
             return Err(Error::Validation("A Task state needs a roleArn.".to_owned()));
         }
-        let _memory = self.capacity.in_memory.try_reserve(call_bytes(&request.input)).ok_or_else(overloaded)?;
-        let TestRequest { input, variables, role_arn, hops, trace_id } = request;
+        let _memory = self
+            .capacity
+            .in_memory
+            .try_take(Holder::of(TEST_MACHINE), call_bytes(&request.input))
+            .ok_or_else(overloaded)?;
+        let TestRequest { input, variables, role_arn, trace_id, .. } = request;
         let (identity, role_arn) = (Arc::new(test_identity(self, trace_id)), role_arn.unwrap_or_default());
         let interpreter = Interpreter::new(self, identity.clone(), &role_arn);
         let deadline_ms = identity.started_ms + TEST_TIME_MAX.as_millis() as u64;
-        let caller = Caller { executions: self.clone(), identity, role_arn, hops: hops + 1, deadline_ms };
+        let caller = Caller { executions: self.clone(), identity, role_arn, lineage, deadline_ms };
         let run = async {
             let first = move |test: &mut StateTest, context: &Context<'_>| test.start(input, variables, context);
             let (mut test, mut progress) = advance(self, &interpreter, test, first).await?;
@@ -145,16 +150,19 @@ impl SyncRun {
     }
 
     /// Starts the new tasks, and returns the memory for the state. Returns `None` if the node lacks memory for either.
-    fn start_calls(&mut self, state: &State, tasks: Vec<Task>) -> Option<Permit> {
-        let executions = self.caller.executions.clone();
+    fn start_calls(&mut self, state: &State, tasks: Vec<Task>) -> Option<Share> {
+        let (executions, machine) = (self.caller.executions.clone(), self.caller.identity.holder());
         self.caller.deadline_ms = state.deadline_ms();
         self.calls.retain(&state.running_tasks(&self.program.definition));
         for task in tasks {
-            let memory = executions.capacity.in_memory.try_reserve(call_bytes(&task.parameters))?;
+            let memory = executions.capacity.in_memory.try_take(machine, call_bytes(&task.parameters))?;
             self.calls.start(self.caller.clone(), task, memory);
         }
         let bytes = state.size_bytes();
-        executions.capacity.in_memory.try_reserve(if bytes < INLINE_BYTES_MAX { parsed_bytes(bytes) } else { bytes })
+        executions
+            .capacity
+            .in_memory
+            .try_take(machine, if bytes < INLINE_BYTES_MAX { parsed_bytes(bytes) } else { bytes })
     }
 }
 
@@ -196,7 +204,11 @@ async fn advance(
 /// Returns the task's result, or the timer's input if the task times out.
 async fn run_test_task(caller: &Caller, task: Task) -> Result<Input, Error> {
     let (executions, deadline_ms, mut calls) = (&caller.executions, task.deadline_ms.unwrap_or(u64::MAX), Calls::new());
-    let memory = executions.capacity.in_memory.try_reserve(call_bytes(&task.parameters)).ok_or_else(overloaded)?;
+    let memory = executions
+        .capacity
+        .in_memory
+        .try_take(caller.identity.holder(), call_bytes(&task.parameters))
+        .ok_or_else(overloaded)?;
     calls.start(caller.clone(), task, memory);
     Ok(tokio::select! {
         biased;

@@ -1,6 +1,8 @@
 //! Calls the interpreter. A panic fails only its execution, and expensive steps run outside the async workers.
 
-use super::{Error, Executions, records::Identity, revisions::Program, token::TaskToken};
+use super::{
+    Error, Executions, capacity::overloaded, records::Identity, revisions::Program, time_left, token::TaskToken,
+};
 use stator_cluster::Deadline;
 use stator_environment::Environment;
 use stator_step_functions_model::{
@@ -47,7 +49,8 @@ impl Interpreter {
         let output = match threads {
             Some(threads) => {
                 let interpreter = self.clone();
-                threads.run(&self.environment, by, move || interpreter.run_here(job)).await?
+                let turn = (self.identity.holder(), time_left(&self.environment, by));
+                threads.run(&self.environment, turn, move || interpreter.run_here(job)).await.ok_or_else(overloaded)?
             }
             None => self.run_here(job),
         };

@@ -127,7 +127,10 @@ impl Executions {
             let items_max = if reads == 0 { count_max + 1 } else { FILTERED_READ_ITEMS };
             let (summaries, has_more) = read(self, (table, machine.id), (before.as_deref(), items_max), by).await?;
             for summary in summaries {
-                let is_match = status.is_none_or(|status| summary.status == status);
+                // An item outlives its execution if the retention was shortened.
+                let is_retained =
+                    summary.stopped_ms.is_none_or(|at_ms| self.now_ms() < at_ms.saturating_add(self.retention_ms));
+                let is_match = is_retained && status.is_none_or(|status| summary.status == status);
                 if is_match && items.len() == count_max {
                     return Ok(Page { items, next_token: before.map(|key| URL_SAFE_NO_PAD.encode(key)) });
                 }

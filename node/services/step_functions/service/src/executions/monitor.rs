@@ -59,7 +59,7 @@ impl WorkSource for Monitor {
         let mut pending = Vec::from_iter(failures.iter().map(|(id, series)| {
             work((*id).into(), &series.name).with_age(now - series.first).idle_for(series.last - series.first)
         }));
-        if self.0.capacity.has_running_tasks() {
+        if self.0.capacity.slots.used() > 0 {
             // Even a long task advances this number, by the renewals of its lease.
             pending.push(work(u128::MAX, "tasks of executions").at(self.0.metrics.commits.get()));
         }

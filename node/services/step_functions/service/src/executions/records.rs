@@ -4,8 +4,9 @@ use super::{Description, Status, Summary, leases::Lease, token::TaskToken};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::hashed_uuid;
+use stator_environment::Holder;
 use stator_format::Record;
-use stator_item::Token;
+use stator_item::{Lineage, Token};
 use stator_messages::{DeliveryId, DueTime, EntityId, Mode, NewDelivery, NewMessage, Settings};
 use stator_messaging::Kind;
 use stator_step_functions_model::language::{Json, Outcome};
@@ -14,16 +15,17 @@ pub(super) const EXECUTION: Kind = Kind {
     number: 15,
     name: "execution",
     is_in_catalog: false,
-    concurrency: 64,
+    concurrency: 512,
     batch_count_max: 1,
     batch_bytes_max: 1,
 };
-/// The service limits the size itself, so that the commit which fails a large execution still fits. The retention
-/// expires nothing here. It only makes the quota refuse new executions before new messages.
+/// The service limits the size itself, so that the commit which fails a large execution still fits.
 pub(super) const SETTINGS: Settings =
     Settings { version: 1, retention_ms: u64::MAX, bytes_max: u64::MAX, delay_max_ms: u64::MAX, dead_letter: None };
 /// Executions share 2^10 tokens, because a leader needs memory for each token.
 const TOKEN_BITS: u32 = 10;
+/// The low bits of an entity's id, which tell the executions of one state machine apart.
+const OWN_BITS: u32 = 88;
 
 pub(super) const IDENTITY_ROW: Bytes = Bytes::from_static(b"d");
 pub(super) const INPUT_ROW: Bytes = Bytes::from_static(b"i");
@@ -52,7 +54,13 @@ fn numbered_row(prefix: u8, number: u64) -> Bytes {
 
 /// Returns the entity of an execution. `key` is the name of a Standard execution, or the UUID of an Express one.
 pub(super) fn execution_entity(machine_id: u64, key: &str) -> EntityId {
-    shared_token_entity(EXECUTION.number, hashed_uuid(&format!("{machine_id}/{key}")).0)
+    let own = hashed_uuid(&format!("{machine_id}/{key}")).0 & ((1 << OWN_BITS) - 1);
+    shared_token_entity(EXECUTION.number, u128::from(hashed_uuid(&machine_id.to_string()).0 as u32) << OWN_BITS | own)
+}
+
+/// Returns a number that all executions of a state machine have in common.
+pub(super) fn machine_hash(entity: EntityId) -> u128 {
+    entity.id >> OWN_BITS
 }
 
 /// Returns the entity whose token follows from the low bits of `number`.
@@ -84,6 +92,11 @@ impl Identity {
     /// Returns whether the input and the outcome are stored. Only its parent reads those of an Express execution.
     pub fn stores_data(&self) -> bool {
         !self.is_express || self.parent.is_some()
+    }
+
+    /// Returns the holder of the execution's shares.
+    pub fn holder(&self) -> Holder {
+        Holder::of(&self.machine_name)
     }
 
     /// Returns the name and the id of the state machine.
@@ -134,8 +147,8 @@ pub(super) struct Progress {
     /// The size of the interpreter's state, so that a node can reserve memory before it reads the state.
     pub state_bytes: u64,
     pub history: HistorySize,
-    /// As in [`Start::hops`](super::Start::hops).
-    pub hops: u8,
+    /// The chain of requests that led to the execution, including its own start.
+    pub lineage: Lineage,
     pub redrive_count: u32,
     /// The client tokens and times of the latest redrives, oldest first.
     pub redrives: Vec<(Option<String>, u64)>,
@@ -209,7 +222,7 @@ pub(super) fn pushed_id(number: u64) -> DeliveryId {
 }
 
 /// Returns a message with one pushed delivery.
-pub(super) fn pushed_message(body: Bytes, group: Option<Bytes>, due: DueTime, hops: u8) -> NewMessage {
+pub(super) fn pushed_message(body: Bytes, group: Option<Bytes>, due: DueTime, lineage: Lineage) -> NewMessage {
     let delivery = NewDelivery { mode: Mode::Push, target: Bytes::new(), group, due };
-    NewMessage { body, hops, deduplication_id: None, origin: None, deliveries: vec![delivery] }
+    NewMessage { body, lineage, deduplication_id: None, origin: None, deliveries: vec![delivery] }
 }

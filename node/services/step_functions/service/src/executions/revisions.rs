@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stator_aws::arn::hashed_uuid;
 use stator_cluster::Deadline;
-use stator_environment::BoxFuture;
+use stator_environment::{BoxFuture, Holder};
 use stator_format::decode;
-use stator_messages::{Action, Commit, DueTime, EntityId, Refusal, Settlement};
+use stator_messages::{Action, Commit, DueTime, EntityId, Priority, Refusal, Settlement};
 use stator_messaging::{Batch, EntityHandler, Kind, Messages, MessagesError, Targets, retry_delay};
 use stator_step_functions_model::{
     language::{Context, Definition, Input, MachineType, State, Step},
@@ -151,7 +151,9 @@ async fn parse(
 ) -> Result<Arc<Program>, Error> {
     let (machine_type, source) =
         (if is_express { MachineType::Express } else { MachineType::Standard }, revision.clone());
-    let parsed = executions.offload(by, move || Definition::parse(text(&source), machine_type)).await?;
+    let parsed = executions
+        .offload(Holder::of(&revision.id), by, move || Definition::parse(text(&source), machine_type))
+        .await?;
     let definition = parsed.map_err(|all| {
         let first = all.first().map(ToString::to_string).unwrap_or_default();
         Error::Validation(format!("This release cannot run the state machine's definition. Update it. {first}"))
@@ -184,12 +186,16 @@ pub(super) async fn store(
             expiry_ms = needed_ms.saturating_add(DAY_MS);
             let lifetime = Lifetime { machine_id: machine.id, machine_name: machine.name.clone(), expiry_ms };
             let states = vec![(LIFETIME_ROW, Some(encode(&lifetime)))];
-            let mut commit =
-                Commit { state_version, states, is_exempt_from_quota: stored.is_some(), ..Commit::default() };
+            let mut commit = Commit {
+                state_version,
+                states,
+                priority: if stored.is_some() { Priority::Exempt } else { Priority::Client },
+                ..Commit::default()
+            };
             if stored.is_none() {
                 commit.create = Some(SETTINGS);
                 commit.states.push((REVISION_ROW, Some(encode(&StoredRevision(program.revision.clone())))));
-                commit.messages.push(pushed_message(Bytes::new(), None, DueTime::After(DAY_MS), 0));
+                commit.messages.push(pushed_message(Bytes::new(), None, DueTime::After(DAY_MS), Default::default()));
             }
             match messages.commit(entity, commit, by).await {
                 Err(MessagesError::Refused(Refusal::Conflict | Refusal::NoSuchEntity))
@@ -227,7 +233,7 @@ impl RevisionTimers {
         } else if find_in_catalog(messages, has_executions, by).await?.is_none() {
             let expiry_ms = expiry_ms.min(batch.age_ms + DELETION_DELAY_MS);
             let states = vec![(LIFETIME_ROW, Some(encode(&Lifetime { machine_id, machine_name, expiry_ms })))];
-            let commit = Commit { state_version, states, is_exempt_from_quota: true, ..Commit::default() };
+            let commit = Commit { state_version, states, priority: Priority::Exempt, ..Commit::default() };
             messages.commit(batch.entity, commit, by).await?;
         }
         Ok(())

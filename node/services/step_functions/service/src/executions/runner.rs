@@ -9,7 +9,7 @@ mod round;
 use super::{
     Error, Executions,
     calls::{Calls, Returned},
-    capacity::{Permit, overloaded},
+    capacity::overloaded,
     records::Identity,
     revisions::Program,
     store::Execution,
@@ -18,6 +18,8 @@ use super::{
 };
 use parking_lot::Mutex;
 use stator_cluster::Deadline;
+use stator_environment::Share;
+use stator_item::Lineage;
 use stator_messages::{EntityId, Header};
 use stator_messaging::retry_delay;
 use stator_step_functions_model::language::{Failure, Input, Json, Task};
@@ -58,7 +60,7 @@ pub(super) struct NewExecution {
     pub identity: Arc<Identity>,
     pub program: Arc<Program>,
     pub input: Json,
-    pub hops: u8,
+    pub lineage: Lineage,
     /// The header of the deleted entity that the execution replaces.
     pub tombstone: Option<Header>,
 }
@@ -167,9 +169,9 @@ struct Runner {
     /// The execution to which the calls belong. A later execution with the same name has the same entity.
     identity: Option<Arc<Identity>>,
     /// The execution as of the last round, and its memory.
-    cached: Option<(Execution, Permit)>,
+    cached: Option<(Execution, Share)>,
     calls: Calls,
-    slot: Option<Permit>,
+    slot: Option<Share>,
     /// The time of the next `Renew`, on the monotonic clock.
     renew_at: Duration,
     /// The failure with which the next round must close the execution.

@@ -10,18 +10,17 @@ use super::{
 };
 use bytes::Bytes;
 use stator_catalog::Catalog;
-use stator_changelog::HOPS_MAX;
 use stator_cluster::Deadline;
-use stator_environment::{Backoff, BoxFuture};
-use stator_gateway::{Action, Keys};
-use stator_item::Uuid;
+use stator_environment::Backoff;
+use stator_gateway::{Action, Tagged};
+use stator_item::{Lineage, Uuid, lineage::VISITS_MAX};
 use stator_messages::EntityId;
-use stator_messaging::{Envelope, SendError, SendResults, Sender, Target};
+use stator_messaging::{Envelope, Found, SendError, Sender, StoreResult, Target};
 use stator_mutants::Mutant;
 use stator_step_functions_model::{
     api::arns::{self, Named},
     language::{Json, MAX_PAYLOAD_BYTES},
-    state::Machine,
+    state::{Machine, Workflows},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -57,10 +56,11 @@ pub(super) fn entity(machine: &Machine, name: Option<&str>, request_id: u128) ->
     }
 }
 
-/// Fails if a request is probably part of an endless loop.
-pub(super) fn check_hops(hops: u8) -> Result<(), Error> {
-    let reason = || format!("The request has passed {HOPS_MAX} workflows, functions and services, and is in a loop.");
-    if hops < HOPS_MAX { Ok(()) } else { Err(Error::Validation(reason())) }
+/// Counts a start of the state machine with this name. Fails if the request is part of a recursive loop.
+pub(super) fn visit(lineage: Lineage, machine: &str) -> Result<Lineage, Error> {
+    let resource = format!("stateMachine:{machine}");
+    let reason = || format!("The request is in a loop, which has already started {machine} {VISITS_MAX} times.");
+    if lineage.may_visit(&resource) { Ok(lineage.visit(&resource)) } else { Err(Error::Validation(reason())) }
 }
 
 /// Returns the identity of an execution that starts now.
@@ -99,7 +99,7 @@ pub(super) async fn start(
     parent: Option<Parent>,
     by: Deadline,
 ) -> Result<Started, Error> {
-    check_hops(request.hops)?;
+    let lineage = visit(request.lineage, &machine.name)?;
     let program = revisions::of_machine(executions, machine, by).await?;
     revisions::store(executions, machine, &program, by).await?;
     let (mut tombstone, mut delay) = (None, Duration::ZERO);
@@ -108,13 +108,7 @@ pub(super) async fn start(
         let identity = Arc::new(identity(executions, machine, request, parent));
         let (entity, started) =
             (identity.entity, Started { arn: identity.arn.clone(), started_ms: identity.started_ms });
-        let new = NewExecution {
-            identity,
-            program: program.clone(),
-            input: request.input.clone(),
-            hops: request.hops,
-            tombstone,
-        };
+        let new = NewExecution { identity, program: program.clone(), input: request.input.clone(), lineage, tombstone };
         let refusal = match runner::submit(executions, entity, Command::Start(Box::new(new)), by).await {
             Ok(Reply::Applied { .. }) => return Ok(started),
             Ok(_) => None,
@@ -196,12 +190,14 @@ pub(super) async fn authorize(
     let Some(Named::Machine(name)) = arns::parse(&executions.owner(), arn) else { return Err(SendError::NotFound) };
     let (messages, now_ms) = (&executions.messages, executions.now_ms());
     let unavailable = |error: Error| SendError::Unavailable(error.to_string());
+    messages.lease.catalog(by).await.ok_or_else(SendError::no_catalog)?;
     let machine = find_in_catalog(messages, |all| all.machines.get(name).cloned(), by).await.map_err(unavailable)?;
-    let tags = machine.iter().fold(Keys::default(), |keys, machine| keys.with_resource_tags(&machine.tags));
     let awaited_arn = awaited_name.map(|child| arns::execution_arn(&executions.owner(), name, child));
     let decide = |catalog: &Catalog, sender: &Sender| {
-        let check =
-            |name, arn| sender.authorize(catalog, Action { service: "states", name }, (arn, None), &tags, now_ms);
+        let check = |name, arn: &str| {
+            let resource = Tagged(arn.to_owned(), machine.as_ref().map(|machine| &machine.tags));
+            sender.authorize(catalog, Action { service: "states", name }, &resource, &(), now_ms)
+        };
         check("StartExecution", arn)?;
         awaited_arn.as_deref().map_or(Ok(()), |arn| check("DescribeExecution", arn).and(check("StopExecution", arn)))
     };
@@ -215,38 +211,34 @@ pub(super) async fn authorize(
 /// The target for the ARNs of state machines. Each message starts one execution, which is named after its id.
 pub(crate) struct Starts(pub Arc<Executions>);
 
-impl Starts {
-    async fn start(&self, machine: &Machine, envelope: Envelope, by: Deadline) -> Result<Result<(), String>, Error> {
-        let Envelope { id, body, trace_id, hops, .. } = envelope;
-        let input = match parse_input(&body) {
-            Ok(input) => input,
-            Err(reason) => return Ok(Err(reason)),
-        };
-        match start(&self.0, machine, &Start { name: None, input, trace_id, hops, request_id: id }, None, by).await {
-            Ok(_) => Ok(Ok(())),
-            Err(error @ (Error::Validation(_) | Error::ExecutionAlreadyExists(_))) => Ok(Err(error.to_string())),
-            Err(error) => Err(error),
-        }
-    }
-}
-
 impl Target for Starts {
-    fn send<'a>(
-        &'a self,
-        arn: &'a str,
-        sender: &'a Sender,
-        envelopes: Vec<Envelope>,
-        by: Deadline,
-    ) -> BoxFuture<'a, Result<SendResults, SendError>> {
-        Box::pin(async move {
-            let machine = authorize(&self.0, arn, sender, None, by).await?;
-            // Each execution recognizes its own repetition, so a later start cannot hide the failure of an earlier one.
-            let starts = envelopes.into_iter().map(|envelope| self.start(&machine, envelope, by));
-            let all = futures::future::join_all(starts).await;
-            if let Some(Err(error)) = all.first() {
-                return Err(SendError::Unavailable(error.to_string()));
-            }
-            Ok(all.into_iter().map_while(Result::ok).collect())
-        })
+    const ACTION: Action<'static> = Action { service: "states", name: "StartExecution" };
+    const NEEDS_LEASE: bool = true;
+    type Resource = Arc<Machine>;
+    type Message = Start;
+
+    fn find(&self, catalog: &Catalog, arn: &str) -> Option<Arc<Machine>> {
+        let Named::Machine(name) = arns::parse(&self.0.owner(), arn)? else { return None };
+        catalog.section::<Workflows>().machines.get(name).cloned()
+    }
+
+    fn check(&self, _: &Arc<Machine>, _: &Sender, envelope: &Envelope) -> Result<Start, String> {
+        let Envelope { id, body, trace_id, lineage, .. } = envelope.clone();
+        Ok(Start { name: None, input: parse_input(&body)?, trace_id, lineage, request_id: id })
+    }
+
+    /// Each execution recognizes its own repetition, so a later start cannot hide the failure of an earlier one.
+    async fn store(&self, found: Found<'_, Arc<Machine>>, requests: Vec<Start>, by: Deadline) -> StoreResult {
+        let starts = Vec::from_iter(requests.iter().map(|request| start(&self.0, found.resource, request, None, by)));
+        let mut results = Vec::new();
+        for started in futures::future::join_all(starts).await {
+            results.push(match started {
+                Ok(_) => Ok(()),
+                Err(error @ (Error::Validation(_) | Error::ExecutionAlreadyExists(_))) => Err(error.to_string()),
+                Err(error) if results.is_empty() => return Err(SendError::Unavailable(error.to_string())),
+                Err(_) => break,
+            });
+        }
+        Ok(Some(results))
     }
 }

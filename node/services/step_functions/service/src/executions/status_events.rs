@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use stator_aws::arn::hashed_uuid;
 use stator_catalog::Catalog;
 use stator_eventbridge_model::state::{Buses, DEFAULT_BUS};
-use stator_messages::Stored;
-use stator_messaging::{Batch, Envelope, SendError, Sender, Targets};
+use stator_messages::{Action, Settlement, Stored};
+use stator_messaging::{Batch, Envelope, Route, Sender, Targets};
 use stator_step_functions_model::language::Json;
 
 /// The most bytes of escaped input and output in an event. As at AWS, the input is the first to be left out.
@@ -46,32 +46,24 @@ pub(super) async fn send(
     (batch, stored): (&Batch, &Stored),
     summary: Summary,
     targets: &Targets,
-) -> Result<(), Error> {
+) -> Result<Vec<Settlement>, Error> {
     let by = executions.messages.deadline(REQUEST_TIMEOUT);
-    let Some((_, description)) = store::describe_at(&executions.messages, batch.entity, summary, by).await? else {
-        return Ok(());
+    let Some((identity, description)) = store::describe_at(&executions.messages, batch.entity, summary, by).await?
+    else {
+        return Ok(batch.settle_all(&Action::Delete));
     };
     let execution = &description.arn;
     let Some((bus, body)) = status_event(execution, detail(&description), stored.message.created_ms) else {
-        return Ok(());
+        return Ok(batch.settle_all(&Action::Delete));
     };
     let envelope = Envelope {
         id: hashed_uuid(&format!("{execution}/{}", stored.id.number)).0,
         body,
         trace_id: description.trace_id.clone(),
-        hops: stored.message.hops.saturating_add(1),
-        origin: batch.origin(stored),
         ..Envelope::default()
     };
-    let error = match targets.send(&bus, &Sender::trusted(), vec![envelope], by).await {
-        Ok(mut results) => results.pop().and_then(Result::err),
-        Err(SendError::Unavailable(reason)) if !batch.is_too_old(stored) => return Err(Error::Unavailable(reason)),
-        Err(error) => Some(error.to_string()),
-    };
-    if let Some(error) = error {
-        tracing::warn!(execution, error, "dropping a status event that the default bus does not accept");
-    }
-    Ok(())
+    let route = Route::new(("state_machine", &identity.machine_name), &bus, Sender::trusted());
+    Ok(targets.deliver(batch, &route, vec![Ok(envelope)]).await)
 }
 
 fn detail(description: &Description) -> Value {

@@ -1,7 +1,9 @@
 //! Reads executions from their entities.
 
 use super::{
-    Description, Error, Executions, Summary, is_machine_deleted,
+    Description, Error, Executions, Summary,
+    capacity::reserve,
+    is_machine_deleted,
     records::{
         IDENTITY_ROW, INPUT_ROW, Identity, PROGRESS_ROW, Progress, ROOT_ROW, StoredInput, StoredOutcome, outcome_row,
         state_row,
@@ -105,7 +107,7 @@ pub(super) async fn load(
     let state = if is_small {
         State::load(&root, &rows)?
     } else {
-        executions.offload(by, move || State::load(&root, &rows)).await??
+        executions.offload(head.identity.holder(), by, move || State::load(&root, &rows)).await??
     };
     Ok(Some(Execution { head, program, state }))
 }
@@ -129,7 +131,9 @@ pub(super) async fn describe(
         }
         // The rows and the state's copy of them. Nothing is parsed.
         let bytes = 2 * head.progress.state_bytes as usize;
-        let _memory = executions.capacity.loading.reserve(executions.environment(), bytes, by).await?;
+        let _memory =
+            reserve(executions.environment(), (&executions.capacity.loading, bytes), head.identity.holder(), by)
+                .await?;
         let snapshot = read(messages, entity, Some(ROOT_ROW), by).await?;
         if snapshot.version() == head.version
             && let Some(Execution { program, state, .. }) = load(executions, head, snapshot.row, by).await?

@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use stator_catalog::{Change, PartitionDescription, SystemTable};
 use stator_environment::BoxFuture;
+use stator_item::Lineage;
 use stator_messages::Origin;
-use stator_messaging::{Envelope, SendError, SendResults, Sender, Target, Targets};
+use stator_messaging::{Envelope, SendError, SendResults, Sender, Targets};
 use stator_step_functions_model::{
     expressions::jsonata::{self, InProcess},
     language::{Definition, Event, EventType, MachineType, check_history},
@@ -38,7 +39,7 @@ struct Call {
     parameters: Value,
     request_id: u128,
     origin: Origin,
-    hops: u8,
+    lineage: Lineage,
     reply: Option<oneshot::Sender<Result<Value, Failure>>>,
 }
 
@@ -81,9 +82,10 @@ struct ScriptedTasks(u64, Arc<World>);
 impl Tasks for ScriptedTasks {
     fn run<'a>(&'a self, call: TaskCall<'a>) -> BoxFuture<'a, Result<Value, Failure>> {
         Box::pin(async move {
-            let (TaskCall { parameters, request_id, origin, hops, .. }, (reply, replied)) = (call, oneshot::channel());
+            let (TaskCall { parameters, request_id, origin, lineage, .. }, (reply, replied)) =
+                (call, oneshot::channel());
             let (node, reply) = (self.0, Some(reply));
-            self.1.calls.lock().push(Call { node, parameters: parameters.clone(), request_id, origin, hops, reply });
+            self.1.calls.lock().push(Call { node, parameters: parameters.clone(), request_id, origin, lineage, reply });
             assert!(parameters.get("panic").is_none(), "a scripted panic");
             if parameters.get("echo").is_some() { Ok(parameters.clone()) } else { replied.await.unwrap() }
         })
@@ -101,9 +103,10 @@ impl Jsonata for World {
     }
 }
 
-impl Target for World {
+impl stator_messaging::AnyTarget for World {
     fn send<'a>(
         &'a self,
+        _: &'a stator_messaging::Messages,
         _: &'a str,
         _: &'a Sender,
         envelopes: Vec<Envelope>,
@@ -145,7 +148,7 @@ fn run_with(Options { nodes, settings, messaging }: Options, test: impl AsyncFnO
         let nodes = TestNodes::start(nodes, move |jobs, registry| {
             // These jobs expire the items in the list of executions.
             stator_dynamodb_service::start_jobs(jobs, &Default::default(), registry);
-            let mut messaging = Messaging::new(jobs, &messaging);
+            let mut messaging = Messaging::new(jobs, &messaging, registry);
             messaging.messages.tables = Arc::new(lagging_catalog::LaggingTables(jobs.node.clone(), shared.clone()));
             messaging.add_target("events", shared.clone());
             let tasks = Arc::new(ScriptedTasks(jobs.node.id().0, shared.clone()));
@@ -264,7 +267,7 @@ impl Cluster {
 
     fn request(&self, name: &str, input: Value) -> Start {
         let request_id = self.any().environment().random.next_u128();
-        Start { name: Some(name.to_owned()), input: input.into(), trace_id: None, hops: 0, request_id }
+        Start { name: Some(name.to_owned()), input: input.into(), trace_id: None, lineage: Lineage::NONE, request_id }
     }
 
     async fn start_on(&self, node: u64, machine: &Arc<Machine>, name: &str, input: Value) -> Started {

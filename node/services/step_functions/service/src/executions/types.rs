@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use stator_item::Lineage;
 use stator_step_functions_model::language::{Failure, Json, Outcome};
 
 /// A request to start an execution.
@@ -13,8 +14,8 @@ pub struct Start {
     pub input: Json,
     /// The `X-Amzn-Trace-Id` header for the execution's tasks.
     pub trace_id: Option<String>,
-    /// The number of function calls, tasks and deliveries that led to the request, for the detection of loops.
-    pub hops: u8,
+    /// The chain of requests that led to the request.
+    pub lineage: Lineage,
     /// 128 unpredictable bits. A repetition with the same id succeeds without effect.
     pub request_id: u128,
 }
@@ -152,8 +153,8 @@ pub struct TestRequest {
     pub variables: Map<String, Value>,
     /// The role for a Task state.
     pub role_arn: Option<String>,
-    /// As in [`Start::hops`].
-    pub hops: u8,
+    /// As in [`Start::lineage`].
+    pub lineage: Lineage,
     /// As in [`Start::trace_id`].
     pub trace_id: Option<String>,
 }

@@ -79,7 +79,7 @@ pub(super) async fn get_task(
     memory: RequestMemory<'_>,
 ) -> Answer<GetActivityTaskOutput> {
     let activity = request.activity(activity_name(&request.owner, &input.activity_arn)?).await?;
-    let _permit = request.begin_wait(memory).await?;
+    let _permit = request.begin_wait(&activity.name, memory).await?;
     let task = tokio::select! {
         biased;
         () = access_lost(request, &activity) => None,

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{executions::TestRequest, tasks};
 use stator_aws::{ErrorResponse, memory};
+use stator_environment::Holder;
 use stator_gateway::{ANY_RESOURCE, RequestMemory};
 use stator_step_functions_model::{
     api::{arns::check_role, generated::*, invalid, machines::is_express, page_size},
@@ -41,7 +42,7 @@ async fn diagnose(
         Ok(definition) => definition.tasks().filter_map(check_task).take(DIAGNOSTICS_MAX).collect(),
         Err(diagnostics) => diagnostics,
     };
-    Ok(request.executions.offload(request.deadline(), parse).await?)
+    Ok(request.executions.offload(Holder::of("definitions"), request.deadline(), parse).await?)
 }
 
 /// Fails with `InvalidDefinition` if the definition has an error, or uses a feature that Stator lacks.
@@ -101,11 +102,11 @@ pub(super) async fn test_state(
         let unsupported = test.task().and_then(check_task);
         unsupported.map_or(Ok(test), |diagnostic| Err(vec![diagnostic]))
     };
-    let parsed = request.executions.offload(request.deadline(), parse).await?;
+    let parsed = request.executions.offload(Holder::of("definitions"), request.deadline(), parse).await?;
     let test = parsed.map_err(|diagnostics| invalid_definition(&diagnostics))?;
-    let ((trace_id, hops), _permit) = (request.trace(), request.begin_wait(memory).await?);
+    let ((trace_id, lineage), _permit) = (request.trace(), request.begin_wait("TestState", memory).await?);
     let result =
-        request.executions.test_state(test, TestRequest { input, variables, role_arn, hops, trace_id }).await?;
+        request.executions.test_state(test, TestRequest { input, variables, role_arn, lineage, trace_id }).await?;
     let level = match inspection_level.as_deref() {
         Some("DEBUG") => InspectionLevel::Debug,
         Some("TRACE") => InspectionLevel::Trace,

@@ -30,10 +30,10 @@ async fn start_of(
 ) -> Answer<Start> {
     name.as_deref().map(check_name).transpose()?;
     let input = payload(input.as_deref(), errors::INVALID_EXECUTION_INPUT, memory).await?;
-    let (trace_id, hops) = request.trace();
+    let (trace_id, lineage) = request.trace();
     let repeated_id = request.call.head.extensions.get::<Repeatable>().map(|repeatable| repeatable.id);
     let request_id = repeated_id.unwrap_or_else(|| request.call.gateway.environment.random.next_u128());
-    Ok(Start { name, input, trace_id: trace_id.or(trace_header), hops, request_id })
+    Ok(Start { name, input, trace_id: trace_id.or(trace_header), lineage, request_id })
 }
 
 pub(super) async fn start(
@@ -41,7 +41,7 @@ pub(super) async fn start(
     input: StartExecutionInput,
     mut memory: RequestMemory<'_>,
 ) -> Answer<StartExecutionOutput> {
-    let machine = request.machine(machine_name(&request.owner, &input.state_machine_arn)?).await?;
+    let machine = request.machine_to_start(machine_name(&request.owner, &input.state_machine_arn)?).await?;
     let start = start_of(request, (input.name, input.input, input.trace_header), &mut memory).await?;
     let started = request.executions.start(&machine, start, request.deadline()).await?;
     Ok(StartExecutionOutput { execution_arn: started.arn, start_date: Timestamp(started.started_ms) })
@@ -53,9 +53,9 @@ pub(super) async fn run_sync(
     input: StartSyncExecutionInput,
     mut memory: RequestMemory<'_>,
 ) -> Answer<StartSyncExecutionOutput> {
-    let machine = request.machine(machine_name(&request.owner, &input.state_machine_arn)?).await?;
+    let machine = request.machine_to_start(machine_name(&request.owner, &input.state_machine_arn)?).await?;
     let start = start_of(request, (input.name, input.input, input.trace_header), &mut memory).await?;
-    let _permit = request.begin_wait(memory).await?;
+    let _permit = request.begin_wait(&machine.name, memory).await?;
     let closed = to_wire(request.executions.run_sync(&machine, start).await?, input.included_data.as_deref());
     Ok(StartSyncExecutionOutput {
         cause: closed.cause,

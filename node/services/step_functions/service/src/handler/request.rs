@@ -6,10 +6,11 @@
 use super::Answer;
 use crate::executions::Executions;
 use stator_aws::{Error, ErrorResponse, arn::Owner, memory, model::Exception};
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, Outcome};
 use stator_cluster::Deadline;
+use stator_environment::Holder;
 use stator_gateway::{Action, Call, Context, RequestMemory, Resource, find_tag, transport::shed};
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
+use stator_item::Lineage;
 use stator_step_functions_model::{
     api::{
         Operation,
@@ -92,7 +93,7 @@ impl Request<'_> {
     }
 
     /// Authorizes the operation and finds a resource in this node's catalog. Only a failure is confirmed with the
-    /// catalog's leader, so that executions go on without it.
+    /// catalog's leader, so that running executions go on without it.
     async fn find<T>(&self, named: Named<'_>, select: impl Fn(&Workflows) -> Option<T>) -> Answer<T> {
         let resource = IamResource(named);
         let known = select(self.call.gateway.tables.catalog().section::<Workflows>());
@@ -106,6 +107,12 @@ impl Request<'_> {
     /// Returns the state machine with this name, after authorizing the operation on it.
     pub async fn machine(&self, name: &str) -> Answer<Arc<Machine>> {
         self.find(Named::Machine(name), |all| all.machines.get(name).cloned()).await
+    }
+
+    /// Like [`machine`](Request::machine), but never returns one whose change or deletion was acknowledged.
+    pub async fn machine_to_start(&self, name: &str) -> Answer<Arc<Machine>> {
+        self.executions.messages.lease.catalog(self.deadline()).await.ok_or_else(Error::unavailable)?;
+        self.machine(name).await
     }
 
     /// Returns the state machine of an execution, after authorizing the operation on the execution.
@@ -129,12 +136,18 @@ impl Request<'_> {
 
     /// Applies a change that has no outcome.
     pub async fn change(&self, change: WorkflowChange) -> Answer<()> {
-        self.call.gateway.change_catalog(change.into(), self.deadline(), refused).await.map(drop)
+        self.change_catalog(change).await.map(drop)
+    }
+
+    async fn change_catalog(&self, change: WorkflowChange) -> Answer<Outcome> {
+        let outcome = self.call.gateway.change_catalog(change.into(), self.deadline(), refused).await?;
+        self.executions.messages.lease.wait_for_expiry().await;
+        Ok(outcome)
     }
 
     /// Applies a creation or an update.
     pub async fn put(&self, change: WorkflowChange) -> Answer<WorkflowOutcome> {
-        let outcome = self.call.gateway.change_catalog(change.into(), self.deadline(), refused).await?;
+        let outcome = self.change_catalog(change).await?;
         Ok(*outcome.get::<Workflows>().ok_or_else(Error::internal)?)
     }
 
@@ -142,18 +155,16 @@ impl Request<'_> {
     /// requests from taking the places of all others.
     ///
     /// The request cannot be repeated, so it reserves no reply memory. Like a write, it waits beforehand and overdraws.
-    pub async fn begin_wait(&self, memory: RequestMemory<'_>) -> Answer<impl Send + use<>> {
+    pub async fn begin_wait(&self, resource: &str, memory: RequestMemory<'_>) -> Answer<impl Send + use<>> {
         // Other requests may be waiting for this reservation.
         drop(memory);
         stator_gateway::wait_for_end_of_overdraft(self.call).await?;
-        Ok(self.call.gateway.long_poll_permit().ok_or_else(|| shed(&self.call.gateway.metrics))?)
+        Ok(self.call.gateway.long_poll_permit(Holder::of(resource)).ok_or_else(|| shed(&self.call.gateway.metrics))?)
     }
 
-    /// Returns the request's trace header, and the number of hops in it. Only functions and services may report hops,
-    /// because other clients could keep their executions from invoking functions.
-    pub fn trace(&self) -> (Option<String>, u8) {
-        let trace = self.call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
-        let hops = trace.map(lineage::hops).filter(|hops| *hops > 0 && self.call.may_report_hops());
-        (trace.filter(|trace| trace.len() <= TRACE_BYTES_MAX).map(str::to_owned), hops.unwrap_or(0))
+    /// Returns the request's trace header and its lineage.
+    pub fn trace(&self) -> (Option<String>, Lineage) {
+        let trace = self.call.trace().map(|trace| Lineage::NONE.in_trace(trace));
+        (trace.filter(|trace| (1..=TRACE_BYTES_MAX).contains(&trace.len())), self.call.lineage())
     }
 }

@@ -9,8 +9,7 @@ use serde_json::Value;
 use stator_aws::Error;
 use stator_environment::{Backoff, BoxFuture, Environment};
 use stator_gateway::{Gateway, RoleClient};
-use stator_item::Uuid;
-use stator_lambda_model::api::lineage::{self, TRACE_HEADER};
+use stator_item::{Uuid, lineage::TRACE_HEADER};
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_logs_service::Logs;
 use stator_messaging::Repeatable;
@@ -125,9 +124,9 @@ fn request_of(action: Action, call: &TaskCall<'_>) -> Result<Request<Bytes>, Fai
     let caller = Caller { resource, execution_arn, machine_arn, request_id: &id.to_string() };
     let mut request = action.request(call.parameters, caller)?;
     request.extensions_mut().insert(Repeatable { id: id.0, origin: call.origin.clone() });
-    // Services trust the count of hops in this request, so replace any that the execution's caller has sent.
-    let header = |trace: &str| HeaderValue::try_from(lineage::with_hops(trace, machine_arn, call.hops)).ok();
-    // Tracing libraries expect a root. A trace that is not a valid header is replaced too, so that the hops arrive.
+    // Services trust the lineage in this request, so replace any that the execution's caller has sent.
+    let header = |trace: &str| HeaderValue::try_from(call.lineage.in_trace(trace)).ok();
+    // Tracing libraries expect a root. A trace that is not a valid header is replaced too, so that the lineage arrives.
     let new_trace = || format!("Root=1-{:08x}-{:024x};Sampled=0", call.origin.created_ms / 1_000, id.0 >> 32);
     let given = call.trace_id.filter(|trace| trace.is_ascii() && trace.contains("Root="));
     if let Some(trace) = given.and_then(header).or_else(|| header(&new_trace())) {
@@ -165,7 +164,7 @@ async fn invoke(
     if !function.starts_with("arn:") {
         function = gateway.owner()?.arn("lambda", format_args!("function:{function}")).into();
     }
-    let outcome = invoker.invoke(&function, request.body().clone(), call.hops.saturating_add(1), call.deadline).await;
+    let outcome = invoker.invoke(&function, request.body().clone(), call.lineage, call.deadline).await;
     let error = |status: StatusCode, name| (status, ("x-amzn-errortype", name), Bytes::new());
     let (status, (name, value), body) = match outcome {
         Ok(InvokeOutcome::Succeeded(payload)) => (StatusCode::OK, ("x-amz-executed-version", "$LATEST"), payload),

@@ -7,7 +7,6 @@ use super::{
 use crate::{
     api::{FunctionReference, LambdaError, generated::*, mapping_arn},
     state::{Destination, LambdaCatalog, Mapping, MappingChange, MappingSettings, check_tags},
-    trigger::filter::PATTERNS_MAX,
 };
 use stator_aws::{
     arn::Owner,
@@ -16,6 +15,7 @@ use stator_aws::{
 };
 use stator_catalog::{Catalog, CatalogRefusal, MappingId, StartingPosition};
 use stator_dynamodb_model::api::operation::streams::{StreamReference, label_text};
+use stator_patterns::PATTERNS_MAX;
 use std::collections::BTreeSet;
 
 /// The validated settings in a request. A setting that is `None` keeps its current or default value.

@@ -2,6 +2,7 @@
 
 use crate::trigger::discard::Discard;
 use bytes::Bytes;
+use stator_item::Lineage;
 
 /// An action that the caller of [`Batches::poll`](super::Batches::poll) must perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,7 +16,7 @@ pub enum Action {
         /// The number of records in the payload.
         records: usize,
         /// Lambda's recursion depth: the number of invocations that triggered one another, including this one.
-        hops: u8,
+        lineage: Lineage,
     },
     /// Report discarded records to the on-failure destination, if any, and then call
     /// [`Batches::report_finished`](super::Batches::report_finished).

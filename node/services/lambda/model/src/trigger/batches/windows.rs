@@ -72,7 +72,7 @@ impl Batches {
             self.window = Some(TriggerWindow { start_ms, state: Bytes::from_static(INITIAL_STATE) });
             // The tumbling window tracks the lowest Lambda recursion depth among its function calls, so start at the
             // maximum.
-            self.window_hops = u8::MAX;
+            self.window_lineage = None;
         }
     }
 
@@ -95,7 +95,7 @@ impl Batches {
         let call = self.window_of_call(true, end.early.is_some())?;
         let state = end.early.as_ref().map_or(call.state, |early| &early.state);
         let event = event::event([], Some(WindowContext { state, ..call }));
-        let (start_ms, attempts, hops) = (call.start_ms, end.attempts, self.window_hops);
+        let (start_ms, attempts, lineage) = (call.start_ms, end.attempts, self.window_lineage.unwrap_or_default());
         let is_exhausted = self.settings.retries_max.is_some_and(|most| attempts > most);
         // Check the maximum record age only after a failed attempt, so that even an old tumbling window gets its final
         // function call at least once.
@@ -106,11 +106,11 @@ impl Batches {
             .or(is_old.then_some(Condition::RecordAgeExceeded));
         let Some(condition) = condition else {
             self.lanes[lane].work.as_mut()?.phase = Phase::Calling;
-            return Some(Action::Call { lane, event, records: 0, hops });
+            return Some(Action::Call { lane, event, records: 0, lineage });
         };
         self.lanes[lane].mark_discarded(condition);
         self.lanes[lane].work.as_mut()?.phase = Phase::Reporting;
-        let window = Some(DiscardedWindow { start_ms, event, hops: hops.saturating_sub(1) });
+        let window = Some(DiscardedWindow { start_ms, event, lineage });
         let (shard, is_function_error) = (self.shard.clone(), attempts > 0);
         let discard = Discard { shard, records: Vec::new(), window, condition, attempts, is_function_error };
         Some(Action::Report { lane, discard })

@@ -7,7 +7,7 @@ use stator_commands::triggers::TriggerPosition;
 use stator_environment::BoxFuture;
 use stator_kinesis_model::state::{Shard, Stream};
 use stator_lambda_model::state::{FunctionId, LambdaCatalog};
-use stator_messages::{Commit, EntityId, Refusal, Settings, Settlement};
+use stator_messages::{Commit, EntityId, Priority, Refusal, Settings, Settlement};
 use stator_messaging::{Batch, Definition, EntityHandler, Kind, Messages, MessagesError, Targets};
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ pub(super) async fn fence(messages: &Messages, entity: EntityId, state_version: 
 
 fn empty_commit(state_version: u64) -> Commit {
     // A mapping that cannot save never starts the children of a closed shard, so a full node must admit its saves.
-    Commit { create: Some(SETTINGS), state_version, is_exempt_from_quota: true, ..Commit::default() }
+    Commit { create: Some(SETTINGS), state_version, priority: Priority::Exempt, ..Commit::default() }
 }
 
 /// Defines the entities, so that the sweep deletes those whose mapping or shard is gone.

@@ -13,7 +13,7 @@ use crate::consumer::{
 use futures::stream::{FuturesUnordered, StreamExt};
 use stator_changelog::SequenceNumber;
 use stator_commands::triggers::TriggerPosition;
-use stator_environment::{Backoff, BoxFuture};
+use stator_environment::{Backoff, BoxFuture, Holder};
 use stator_kinesis_model::state::{Shard, Stream};
 use stator_kinesis_service::shards::{LogRange, ShardError, ShardPage, StoredRecord};
 use stator_lambda_model::trigger::{Batches, BufferedRecord, Now};
@@ -100,7 +100,7 @@ struct Session<'r> {
 pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Result<bool, SessionError> {
     let (triggers, id) = (&runner.shared.triggers, runner.id);
     let catalog = runner.shared.lease.catalog(triggers.messages.deadline(REQUEST_TIMEOUT)).await;
-    catalog.map_err(|_| SessionError::NoCatalog)?;
+    catalog.ok_or(SessionError::NoCatalog)?;
     let Some((mapping, stream)) = runner.source() else { return Ok(false) };
     let Some(shard) = stream.shard(index) else { return Ok(true) };
     let entity = position::entity(id, &stream, shard);
@@ -127,8 +127,7 @@ pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Res
         runner,
         shard: index,
         caller: Arc::new(Caller::new(triggers.clone(), runner.replica.clone(), id, config.settings.clone())),
-        // The filter is empty, because `convert_record` applies the mapping's filter to the decoded data.
-        batches: Batches::new(config.settings.clone(), Arc::default(), shard, progress.clone()),
+        batches: Batches::new(config.settings.clone(), shard, progress.clone()),
         config,
         entity,
         state_version,
@@ -419,15 +418,16 @@ async fn read(runner: &Runner, config: Arc<Config>, index: u32, range: LogRange)
     let ShardPage { records, next, behind_ms, children } =
         stator_kinesis_service::shards::read(messages, &stream, &shard, range, by).await?;
     if !records.is_empty() {
-        runner.shared.lease.catalog(by).await.map_err(|_| unavailable("the catalog did not answer in time"))?;
+        runner.shared.lease.catalog(by).await.ok_or_else(|| unavailable("the catalog did not answer in time"))?;
     }
+    let mapping = Holder::of(&config.source.arn);
     let is_expensive = !records.is_empty() && !config.source.filter.accepts_all();
     let convert = move || {
         let one =
-            |it: StoredRecord| config.source.convert_record(it.sequence_number, it.arrival_ms, it.hops, &it.record);
+            |it: StoredRecord| config.source.convert_record(it.sequence_number, it.arrival_ms, it.lineage, &it.record);
         records.into_iter().map(one).collect()
     };
-    let records = if is_expensive { messages.offload(by, convert).await } else { Some(convert()) };
+    let records = if is_expensive { messages.offload(mapping, by, convert).await } else { Some(convert()) };
     let records = records.ok_or_else(|| unavailable("the node is too busy to filter the records"))?;
     Ok(Page { records, next, is_caught_up: behind_ms == 0, has_ended: children.is_some() })
 }

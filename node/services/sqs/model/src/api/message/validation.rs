@@ -19,11 +19,15 @@ impl Content {
 
     /// Fails if `queue` does not accept the message.
     pub fn check(&self, queue: &Queue) -> Result<(), SqsError> {
+        self.check_within(queue, queue.message_bytes_max)
+    }
+
+    /// Like [`check`](Content::check), with another limit for the size.
+    pub fn check_within(&self, queue: &Queue, limit: u64) -> Result<(), SqsError> {
         if self.body.is_empty() {
             return Err(SqsError::missing("MessageBody"));
         }
-        if self.bytes() > queue.message_bytes_max {
-            let limit = queue.message_bytes_max;
+        if self.bytes() > limit {
             return Err(SqsError::invalid(format!("Message must be shorter than {limit} bytes, with its attributes.")));
         }
         if !is_xml_text(&self.body) {

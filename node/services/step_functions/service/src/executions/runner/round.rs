@@ -5,7 +5,7 @@ use crate::{
     executions::{
         Error, REQUEST_TIMEOUT, Status,
         calls::{Caller, log_events},
-        capacity::{Permit, call_bytes, parsed_bytes},
+        capacity::{call_bytes, parsed_bytes, reserve},
         commit::{self, Options, Steps},
         interpreter::{panic_failure, runtime_failure},
         is_machine_deleted,
@@ -16,6 +16,7 @@ use crate::{
     metrics::StatusLabel,
 };
 use stator_cluster::Deadline;
+use stator_environment::Share;
 use stator_messages::{Commit, DueTime, Header, Refusal};
 use stator_messaging::MessagesError;
 use stator_mutants::Mutant;
@@ -71,7 +72,11 @@ impl Runner {
     /// Keeps the execution for the next round, if the node has the memory. Otherwise that round reads it again.
     fn cache(&mut self, execution: Option<Execution>) {
         self.cached = execution.filter(|_| !self.calls.is_empty()).and_then(|execution| {
-            let memory = self.executions.capacity.cached.try_reserve(parsed_bytes(execution.state.size_bytes()))?;
+            let memory = self
+                .executions
+                .capacity
+                .cached
+                .try_take(execution.head.identity.holder(), parsed_bytes(execution.state.size_bytes()))?;
             Some((execution, memory))
         });
     }
@@ -90,12 +95,12 @@ impl Runner {
             self.push_own(Command::Renew);
             return Ok(Reply::Stale);
         }
-        let NewExecution { identity, program, input, hops, tombstone } = new;
+        let NewExecution { identity, program, input, lineage, tombstone } = new;
         self.adopt(&identity);
         let (executions, by) = (self.executions.clone(), self.deadline());
         let apply = |first: Input| {
             let head =
-                Head { identity: identity.clone(), progress: Progress { hops, ..Progress::default() }, version: 0 };
+                Head { identity: identity.clone(), progress: Progress { lineage, ..Progress::default() }, version: 0 };
             let execution = Execution { head, program: program.clone(), state: State::default() };
             commit::apply(&executions, execution, vec![first], by)
         };
@@ -120,7 +125,7 @@ impl Runner {
     }
 
     /// Returns the current execution and its memory, or `None` if the requests did not need the interpreter.
-    async fn read(&mut self) -> Result<Option<(Execution, Permit)>, Interruption> {
+    async fn read(&mut self) -> Result<Option<(Execution, Share)>, Interruption> {
         let (executions, cached, by) = (self.executions.clone(), self.cached.take(), self.deadline());
         // A result needs no read: either its commit checks the version, or its task has ended for good.
         if cached.is_some() && self.queue.iter().all(|request| matches!(request.command, Command::Returned(_))) {
@@ -156,13 +161,17 @@ impl Runner {
         }
         if has_timer_fired && head.progress.deferrals > 0 && self.slot.is_none() {
             let by = executions.messages.deadline(SLOT_WAIT);
-            self.slot = executions.capacity.take_slot(executions.environment(), by).await;
+            self.slot = reserve(executions.environment(), (&executions.capacity.slots, 1), head.identity.holder(), by)
+                .await
+                .ok();
         }
         if let Some(cached) = cached.filter(|(execution, _)| execution.head.version == head.version) {
             return Ok(Some(cached));
         }
         let bytes = parsed_bytes(head.progress.state_bytes as usize);
-        let memory = executions.capacity.loading.reserve(executions.environment(), bytes, by).await?;
+        let memory =
+            reserve(executions.environment(), (&executions.capacity.loading, bytes), head.identity.holder(), by)
+                .await?;
         let execution = store::load(&executions, head, snapshot.row, self.deadline()).await?;
         Ok(Some((execution.ok_or(Interruption::Conflict)?, memory)))
     }
@@ -172,10 +181,10 @@ impl Runner {
         let (messages, progress, by) = (&self.executions.messages, &head.progress, self.deadline());
         // The age ignores forward jumps of the clock, which may have fired the timer.
         let (age_ms, closed_ms) = (messages.age_ms(), progress.closed.map_or(0, |(_, closed_ms)| closed_ms));
-        let is_retained =
-            age_ms < progress.expiry_ms && !is_machine_deleted(messages, head.identity.machine(), by).await?;
+        let expiry_ms = progress.expiry_ms.min(closed_ms.saturating_add(self.executions.retention_ms));
+        let is_retained = age_ms < expiry_ms && !is_machine_deleted(messages, head.identity.machine(), by).await?;
         let delay_ms = if is_retained {
-            Some(progress.expiry_ms - age_ms)
+            Some(expiry_ms - age_ms)
         } else {
             // A deletion would drop the notices that are not delivered yet.
             (header.counts.pushed > 1).then(|| age_ms.saturating_sub(closed_ms).clamp(1_000, 30_000))
@@ -300,7 +309,7 @@ impl Runner {
                 executions: executions.clone(),
                 identity: head.identity.clone(),
                 role_arn: program.revision.configuration.role_arn.clone(),
-                hops: head.progress.hops.saturating_add(1),
+                lineage: head.progress.lineage,
                 deadline_ms: state.deadline_ms(),
             };
             self.calls.start(caller, task, memory);
@@ -311,13 +320,13 @@ impl Runner {
     }
 
     /// Returns the memory for a task, if this node may start it.
-    fn reserve(&mut self, task: &Task) -> Option<Permit> {
-        let capacity = &self.executions.capacity;
+    fn reserve(&mut self, task: &Task) -> Option<Share> {
+        let (capacity, machine) = (&self.executions.capacity, self.identity.as_ref()?.holder());
         if capacity.is_stopping() {
             return None;
         }
-        self.slot = Some(self.slot.take().or_else(|| capacity.try_take_slot())?);
-        capacity.calls.try_reserve(call_bytes(&task.parameters))
+        self.slot = Some(self.slot.take().or_else(|| capacity.slots.try_take(machine, 1))?);
+        capacity.calls.try_take(machine, call_bytes(&task.parameters))
     }
 
     async fn commit(&mut self, mut commit: Commit) -> Result<(), Interruption> {

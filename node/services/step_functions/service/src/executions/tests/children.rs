@@ -1,7 +1,7 @@
 //! Tests of child executions, and of starts by other services.
 
 use super::*;
-use stator_changelog::HOPS_MAX;
+use stator_item::lineage::VISITS_MAX;
 
 /// Returns a Task state that starts the state machine `child`.
 pub(super) fn start_child(pattern: &str, parameters: Value) -> Value {
@@ -115,11 +115,11 @@ fn workflow_that_starts_itself_ends_after_the_limit_of_hops_unless_it_waits() {
         let machine = cluster.create("child", chain([delay, start_child("", json!({"Input.$": "$"}))])).await;
         cluster.start_on(1, &machine, "fast", json!({"seconds": 0})).await;
         sleep(30 * SECOND).await;
-        assert_eq!(cluster.stored_executions().await, usize::from(HOPS_MAX));
+        assert_eq!(cluster.stored_executions().await, usize::from(VISITS_MAX));
         assert_eq!(cluster.list(&machine, Some(Status::Failed), 100).await.len(), 1);
         cluster.start_on(1, &machine, "slow", json!({"seconds": 10})).await;
         sleep(205 * SECOND).await;
-        assert_eq!(cluster.stored_executions().await, usize::from(HOPS_MAX) + 21);
+        assert_eq!(cluster.stored_executions().await, usize::from(VISITS_MAX) + 21);
     });
 }
 
@@ -127,7 +127,12 @@ fn workflow_that_starts_itself_ends_after_the_limit_of_hops_unless_it_waits() {
 fn repeated_message_starts_one_execution_even_if_that_has_been_deleted() {
     run(1, async |cluster| {
         let targets = cluster.nodes.services(1).1.upgrade().unwrap();
-        let envelope = |id, body: &'static str| Envelope { id, body: body.into(), hops: 3, ..Envelope::default() };
+        let envelope = |id, body: &'static str| Envelope {
+            id,
+            body: body.into(),
+            lineage: stator_item::Lineage::of_loop("f", 3),
+            ..Envelope::default()
+        };
         let send =
             async |name, all| targets.send(&arn("stateMachine", name), &Sender::trusted(), all, cluster.by()).await;
         for (name, is_express) in [("standard", false), ("express", true)] {
@@ -138,7 +143,7 @@ fn repeated_message_starts_one_execution_even_if_that_has_been_deleted() {
                 sleep(10 * SECOND).await;
             }
         }
-        assert_eq!(Vec::from_iter(cluster.world.calls.lock().iter().map(|call| call.hops)), [4, 4]);
+        assert_eq!(Vec::from_iter(cluster.world.calls.lock().iter().map(|call| call.lineage.length())), [4, 4]);
         assert_eq!(send("missing", vec![envelope(1, "{}")]).await, Err(SendError::NotFound));
     });
 }

@@ -12,7 +12,13 @@ impl Cluster {
     async fn fill_queue(&self, bytes: usize) {
         let delivery = NewDelivery { mode: Mode::Pull, target: "".into(), group: None, due: DueTime::After(0) };
         let body = vec![0; bytes].into();
-        let message = NewMessage { body, hops: 0, deduplication_id: None, origin: None, deliveries: vec![delivery] };
+        let message = NewMessage {
+            body,
+            lineage: Lineage::NONE,
+            deduplication_id: None,
+            origin: None,
+            deliveries: vec![delivery],
+        };
         let append = Append { settings: Some(records::SETTINGS), settings_version: None, messages: vec![message] };
         self.any().messages.append(QUEUE, append, self.by()).await.unwrap();
         sleep(2 * SECOND).await;
@@ -83,7 +89,7 @@ fn on_a_full_node_executions_can_end_and_the_others_wait_without_repeating_their
 #[test]
 fn executions_beyond_the_node_s_limit_are_stored_and_run_when_others_end() {
     run(1, async |cluster| {
-        let (machine, slots) = (cluster.create("m", chain([function()])).await, capacity::SLOTS as usize);
+        let (machine, slots) = (cluster.create("m", chain([function()])).await, capacity::SLOTS / 2);
         for number in 0..3 * slots {
             cluster.start_on(1, &machine, &number.to_string(), json!({})).await;
         }

@@ -182,7 +182,7 @@ fn status_events_are_sent_in_order_and_only_while_a_rule_can_match() {
                 detail["status"],
                 detail["input"].is_string(),
                 detail["output"].is_string(),
-                envelope.hops
+                envelope.lineage
             ])
         };
         let events = Vec::from_iter(cluster.world.events.lock().iter().map(summarize));
@@ -241,7 +241,8 @@ fn test_state_runs_a_task_or_a_wait_and_enforces_their_time_limits() {
         let test = async |state: Value, input: Value, role: Option<&str>| {
             let test = StateTest::parse(&with(state, json!({"End": true})).to_string(), None).ok().unwrap();
             let (variables, role_arn) = (Default::default(), role.map(str::to_owned));
-            let request = TestRequest { input: input.into(), variables, role_arn, hops: 0, trace_id: None };
+            let request =
+                TestRequest { input: input.into(), variables, role_arn, lineage: Lineage::NONE, trace_id: None };
             cluster.any().test_state(test, request).await.map(|result| result.status).map_err(|error| error.code())
         };
         assert_eq!(test(function(), json!({"echo": 1}), Some(ROLE)).await, Ok(TestStatus::Succeeded));

@@ -34,9 +34,14 @@ fn ended_window(settings: MappingSettings, state: &Json) -> Fixture {
 #[test]
 fn function_call_uses_the_lowest_recursion_depth_among_the_records_of_its_batch() {
     let mut fixture = Fixture::new(defaults());
-    let with_hops = |sequence: u64, hops| BufferedRecord { hops, ..record(sequence, sequence, "INSERT", 100_000) };
-    fixture.batches.add_records(vec![with_hops(1, 15), with_hops(2, 2), with_hops(3, 7)], false, &fixture.now);
-    assert!(matches!(fixture.batches.poll(&fixture.now)[..], [Action::Call { records: 3, hops: 3, .. }]));
+    let with_visits = |sequence: u64, visits| BufferedRecord {
+        lineage: stator_item::Lineage::of_loop("f", visits),
+        ..record(sequence, sequence, "INSERT", 100_000)
+    };
+    fixture.batches.add_records(vec![with_visits(1, 15), with_visits(2, 2), with_visits(3, 7)], false, &fixture.now);
+    assert!(
+        matches!(fixture.batches.poll(&fixture.now)[..], [Action::Call { records: 3, lineage, .. }] if lineage.length() == 2)
+    );
 }
 
 #[test]

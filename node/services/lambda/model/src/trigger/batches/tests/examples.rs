@@ -5,9 +5,10 @@ use crate::trigger::Source;
 use serde_json::{Value, json};
 use stator_aws::arn::Owner;
 use stator_catalog::{MappingId, StreamLabel, StreamView};
-use stator_changelog::{ChangeKind, HOPS_MAX, ShardId};
+use stator_changelog::{ChangeKind, ShardId};
 use stator_commands::streams::StreamRecord;
-use stator_item::{Item, TableId, row};
+use stator_item::{Item, Lineage, TableId, lineage::VISITS_MAX, row};
+use stator_patterns::Filter;
 
 pub(super) const SHARD: ShardId = ShardId { created_ms: 5, tail: 3 };
 
@@ -19,10 +20,18 @@ pub(super) fn source() -> Source {
 /// Returns a minimal record, with only the fields that batching uses.
 pub(super) fn record(sequence: u64, item: u64, name: &str, created_ms: u64) -> BufferedRecord {
     let json = format!(r#"{{"eventName":"{name}","sequence":{sequence}}}"#).into();
-    BufferedRecord { sequence: SequenceNumber(sequence), created_ms, key_hash: item, hops: 0, is_visible: true, json }
+    BufferedRecord {
+        sequence: SequenceNumber(sequence),
+        created_ms,
+        key_hash: item,
+        lineage: Lineage::NONE,
+        is_visible: true,
+        json,
+    }
 }
 
 pub(super) struct Fixture {
+    filter: Filter,
     pub batches: Batches,
     pub now: Now,
 }
@@ -34,16 +43,17 @@ impl Fixture {
 
     pub fn from(settings: MappingSettings, position: TriggerPosition) -> Fixture {
         let filter = Filter::parse(settings.filters.iter().map(String::as_str)).expect("patterns");
-        let batches = Batches::new(Arc::new(settings), Arc::new(filter), source().shard(SHARD), position);
+        let batches = Batches::new(Arc::new(settings), source().shard(SHARD), position);
         let now = Now { elapsed: Duration::ZERO, wall_ms: 100_000, last_change: SequenceNumber(0), random: 0 };
-        Fixture { batches, now }
+        Fixture { batches, now, filter }
     }
 
     /// Adds records with the current time, each for a different item.
     pub fn add_records(&mut self, sequences: std::ops::RangeInclusive<u64>) {
         let wall_ms = self.now.wall_ms;
         self.now.last_change = SequenceNumber(*sequences.end());
-        let records = sequences.map(|sequence| record(sequence, sequence, "INSERT", wall_ms)).collect();
+        let mut records = Vec::from_iter(sequences.map(|sequence| record(sequence, sequence, "INSERT", wall_ms)));
+        records.iter_mut().for_each(|record| record.apply_filter(&self.filter));
         self.batches.add_records(records, false, &self.now);
     }
 
@@ -236,24 +246,30 @@ fn failing_destination_does_not_block_the_shard_forever() {
 #[test]
 fn records_from_a_recursive_loop_are_discarded_and_reported() {
     let mut fixture = Fixture::new(defaults());
-    let of = |sequence: u64, hops| BufferedRecord { hops, ..record(sequence, sequence, "INSERT", 100_000) };
+    let of = |sequence: u64, visits| BufferedRecord {
+        lineage: stator_item::Lineage::of_loop("f", visits),
+        ..record(sequence, sequence, "INSERT", 100_000)
+    };
     fixture.batches.add_records(vec![of(1, 0), of(2, 15), of(3, 16), of(4, 16), of(5, 3)], false, &fixture.now);
     let mut calls = Vec::new();
     for _ in 0..3 {
-        let Some(Action::Call { event, hops, .. }) = fixture.batches.poll(&fixture.now).pop() else {
+        let Some(Action::Call { event, lineage, .. }) = fixture.batches.poll(&fixture.now).pop() else {
             panic!("expected a function call")
         };
-        calls.push((sequences(&event), hops));
-        if hops <= HOPS_MAX {
+        calls.push((sequences(&event), lineage.length()));
+        if lineage.length() < VISITS_MAX {
             fixture.succeed();
             continue;
         }
         fixture.answer(CallResult::Recursive);
         let discard = fixture.next_discard();
-        assert_eq!((discard.condition.name(), discard.hops(), discard.attempts), ("RecursiveInvocation", 16, 0));
+        assert_eq!(
+            (discard.condition.name(), discard.lineage().length(), discard.attempts),
+            ("RecursiveInvocation", 16, 0)
+        );
         assert!(!fixture.batches.report_finished(0, true, &fixture.now));
     }
-    assert_eq!(calls, [(vec![1, 2], 1), (vec![3, 4], 17), (vec![5], 4)]);
+    assert_eq!(calls, [(vec![1, 2], 0), (vec![3, 4], 16), (vec![5], 3)]);
     assert_eq!(fixture.done(), 5);
 }
 

@@ -6,6 +6,7 @@ use super::{
     examples::{SHARD, record, source},
 };
 use proptest::prelude::*;
+use stator_patterns::Filter;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A random step of the test: a reaction of the function or the destination, or an action of the leader.
@@ -82,7 +83,7 @@ impl Harness {
         let saved = TriggerPosition::at(Some(SHARD), SequenceNumber(0));
         let filter = Arc::new(Filter::parse(settings.filters.iter().map(String::as_str)).expect("patterns"));
         let settings = Arc::new(settings);
-        let batches = Batches::new(settings.clone(), filter.clone(), source().shard(SHARD), saved.clone());
+        let batches = Batches::new(settings.clone(), source().shard(SHARD), saved.clone());
         let last_change = SequenceNumber(records.len() as u64);
         let now = Now { elapsed: Duration::ZERO, wall_ms: 10_000, last_change, random: 7 };
         Harness {
@@ -114,7 +115,10 @@ impl Harness {
         let batch = (from.0..=to as u64).map(|sequence| {
             let (item, passes_filter) = self.records[sequence as usize - 1];
             // Create five records per second, so that each tumbling window contains several.
-            record(sequence, item, if passes_filter { "MODIFY" } else { "INSERT" }, 10_000 + 200 * sequence)
+            let mut record =
+                record(sequence, item, if passes_filter { "MODIFY" } else { "INSERT" }, 10_000 + 200 * sequence);
+            record.apply_filter(&self.filter);
+            record
         });
         let batch: Vec<BufferedRecord> = batch.collect();
         self.batches.add_records(batch, to == self.records.len(), &self.now);
@@ -204,7 +208,7 @@ impl Harness {
         self.calls.clear();
         self.reports.clear();
         let position = self.saved.clone();
-        self.batches = Batches::new(self.settings.clone(), self.filter.clone(), source().shard(SHARD), position);
+        self.batches = Batches::new(self.settings.clone(), source().shard(SHARD), position);
     }
 
     fn act(&mut self, turn: Turn) {

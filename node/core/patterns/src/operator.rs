@@ -5,20 +5,39 @@ use core::net::IpAddr;
 use ipnet::IpNet;
 use serde_json::Value;
 use stator_aws::wildcard;
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeSet};
 
-/// One element of a pattern's list of allowed values. Operators match only leaf values, never objects.
+/// The longest text that is searched for wildcards even without a budget. It fits the source of an event.
+const SHORT_TEXT_BYTES_MAX: usize = 1_024;
+
+/// A pattern's list of allowed values.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct OneOf {
+    texts: BTreeSet<String>,
+    scalars: BTreeSet<Scalar>,
+    /// The operands of `exists`.
+    exists: BTreeSet<bool>,
+    operators: Vec<Operator>,
+}
+
+/// A literal other than a string. Equal numbers have one form, and 64-bit ids are exact.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Scalar {
+    Null,
+    Bool(bool),
+    Integer(i128),
+    FloatBits(u64),
+}
+
+/// A test of a leaf value.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Operator {
-    /// Matches an equal string, boolean or null, or a number with the same numeric value.
-    Equals(Value),
-    Exists(bool),
+enum Operator {
     Text(Text),
     /// Matches a number that satisfies all the comparisons.
     Numeric(Vec<(Comparison, f64)>),
     Cidr(IpNet),
-    /// Matches a value that none of these operators matches.
-    AnythingBut(Vec<Operator>),
+    /// Matches a value that is not in the list.
+    AnythingBut(OneOf),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,74 +61,97 @@ pub(super) enum Comparison {
     GreaterOrEqual,
 }
 
-impl Operator {
-    pub fn parse(value: &Value) -> Result<Operator, FilterError> {
-        match value {
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(Operator::Equals(value.clone())),
-            Value::Array(_) => Err(FilterError),
-            Value::Object(_) => {
-                let (name, operand) = only_member(value)?;
-                match name {
-                    "exists" => operand.as_bool().map(Operator::Exists).ok_or(FilterError),
-                    "numeric" => numeric(operand),
-                    "cidr" => {
-                        operand.as_str().and_then(|text| text.parse().ok()).map(Operator::Cidr).ok_or(FilterError)
-                    }
-                    "anything-but" => anything_but(operand),
-                    _ => Text::parse(name, operand).map(Operator::Text),
-                }
+impl OneOf {
+    pub fn parse(list: &[Value]) -> Result<OneOf, FilterError> {
+        let mut allowed = OneOf::default();
+        for value in list {
+            match value {
+                Value::String(text) => _ = allowed.texts.insert(text.clone()),
+                Value::Object(_) => match only_member(value)? {
+                    ("exists", operand) => _ = allowed.exists.insert(operand.as_bool().ok_or(FilterError)?),
+                    (name, operand) => allowed.operators.push(Operator::parse(name, operand)?),
+                },
+                _ => _ = allowed.scalars.insert(Scalar::of(value).ok_or(FilterError)?),
             }
+        }
+        Ok(allowed)
+    }
+
+    /// Returns whether the list allows a field, which is `None` if it is absent. `exists` "only works on leaf nodes"
+    /// (Amazon EventBridge User Guide, "Exists matching").
+    pub fn matches(&self, value: Option<&Value>, budget: &mut Budget) -> bool {
+        let mut has_leaf = false;
+        let mut is_allowed = |leaf: &Value, budget: &mut Budget| {
+            has_leaf = true;
+            self.exists.contains(&true) || self.contains(leaf, budget) != Some(false)
+        };
+        value.is_some_and(|value| any_leaf(value, budget, &mut is_allowed)) || !has_leaf && self.exists.contains(&false)
+    }
+
+    /// Returns whether a literal or an operator matches a leaf value, or `None` if the budget is too small to tell.
+    fn contains(&self, leaf: &Value, budget: &mut Budget) -> Option<bool> {
+        budget.spend(self.operators.len());
+        let is_literal = match leaf {
+            Value::String(text) => self.texts.contains(text),
+            _ => Scalar::of(leaf).is_some_and(|scalar| self.scalars.contains(&scalar)),
+        };
+        if is_literal {
+            return Some(true);
+        }
+        self.operators.iter().map(|one| one.matches(leaf, budget)).find(|it| *it != Some(false)).unwrap_or(Some(false))
+    }
+}
+
+/// Returns whether `test` holds for a value or for an element of its arrays. Objects are not leaves.
+fn any_leaf(value: &Value, budget: &mut Budget, test: &mut dyn FnMut(&Value, &mut Budget) -> bool) -> bool {
+    match value {
+        Value::Object(_) => false,
+        Value::Array(elements) => elements.iter().any(|element| !budget.spend(1) || any_leaf(element, budget, test)),
+        leaf => test(leaf, budget),
+    }
+}
+
+impl Scalar {
+    fn of(value: &Value) -> Option<Scalar> {
+        match value {
+            Value::Null => Some(Scalar::Null),
+            Value::Bool(value) => Some(Scalar::Bool(*value)),
+            Value::Number(number) => Some(match (number.as_i128(), number.as_f64()?) {
+                (Some(integer), _) => Scalar::Integer(integer),
+                (None, float) if float.fract() == 0.0 && float.abs() < 1e30 => Scalar::Integer(float as i128),
+                (None, float) => Scalar::FloatBits(float.to_bits()),
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl Operator {
+    fn parse(name: &str, operand: &Value) -> Result<Operator, FilterError> {
+        match name {
+            "numeric" => numeric(operand),
+            "cidr" => operand.as_str().and_then(|text| text.parse().ok()).map(Operator::Cidr).ok_or(FilterError),
+            "anything-but" => anything_but(operand),
+            _ => Text::parse(name, operand).map(Operator::Text),
         }
     }
 
-    /// Returns whether the operator matches `value`. `None` is an absent field.
-    pub fn matches(&self, value: Option<&Value>, budget: &mut Budget) -> bool {
-        let searched_bytes = match (self, value) {
-            (Operator::Text(Text::Wildcard(_)), Some(Value::String(text))) => text.len(),
-            _ => 0,
-        };
-        match (self, value) {
-            _ if !budget.spend(1 + searched_bytes / 16) => false,
-            (Operator::Exists(expected), value) => {
-                *expected == value.is_some_and(|value| has_leaf_value(value, budget))
+    fn matches(&self, leaf: &Value, budget: &mut Budget) -> Option<bool> {
+        Some(match (self, leaf.as_str()) {
+            (Operator::Text(Text::Wildcard(_)), Some(text))
+                if !budget.spend(text.len() / 16) && text.len() > SHORT_TEXT_BYTES_MAX =>
+            {
+                return None;
             }
-            (_, None) => false,
-            (_, Some(Value::Array(elements))) => {
-                elements.iter().any(|element| budget.0 == 0 || self.matches(Some(element), budget))
-            }
-            (_, Some(Value::Object(_))) => false,
-            (Operator::Equals(expected), Some(value)) => equal(expected, value),
-            (Operator::Text(expected), Some(value)) => value.as_str().is_some_and(|text| expected.matches(text)),
-            (Operator::Numeric(expected), Some(value)) => value.as_f64().is_some_and(|number| {
+            (Operator::Text(expected), text) => text.is_some_and(|text| expected.matches(text)),
+            (Operator::Numeric(expected), _) => leaf.as_f64().is_some_and(|number| {
                 expected.iter().all(|(comparison, bound)| comparison.matches(number.partial_cmp(bound)))
             }),
-            (Operator::Cidr(range), Some(value)) => value
-                .as_str()
-                .and_then(|text| text.parse::<IpAddr>().ok())
-                .is_some_and(|address| range.contains(&address)),
-            (Operator::AnythingBut(excluded), Some(value)) => {
-                !excluded.iter().any(|operator| operator.matches(Some(value), budget))
+            (Operator::Cidr(range), text) => {
+                text.and_then(|text| text.parse::<IpAddr>().ok()).is_some_and(|address| range.contains(&address))
             }
-        }
-    }
-}
-
-/// Returns whether a field counts as present for `exists`, which "only works on leaf nodes" (Amazon EventBridge User
-/// Guide, "Exists matching"). An array is present if any of its elements is.
-fn has_leaf_value(value: &Value, budget: &mut Budget) -> bool {
-    match value {
-        _ if !budget.spend(1) => true,
-        Value::Object(_) => false,
-        Value::Array(elements) => elements.iter().any(|element| has_leaf_value(element, budget)),
-        _ => true,
-    }
-}
-
-fn equal(one: &Value, other: &Value) -> bool {
-    match (one, other) {
-        // Two integers are compared exactly, because neighbouring 64-bit ids are the same `f64`.
-        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => one.as_f64() == other.as_f64(),
-        _ => one == other,
+            (Operator::AnythingBut(excluded), _) => !excluded.contains(leaf, budget)?,
+        })
     }
 }
 
@@ -142,21 +184,17 @@ fn numeric(operand: &Value) -> Result<Operator, FilterError> {
 }
 
 fn anything_but(operand: &Value) -> Result<Operator, FilterError> {
-    let scalar = |value: &Value| match value {
-        Value::String(_) | Value::Number(_) => Ok(Operator::Equals(value.clone())),
-        _ => Err(FilterError),
+    let as_list = |value| Value::as_array(value).map_or(std::slice::from_ref(value), Vec::as_slice);
+    let excluded = if operand.is_object() {
+        let (name, operand) = only_member(operand)?;
+        let operators = as_list(operand).iter().map(|operand| Text::parse(name, operand).map(Operator::Text));
+        OneOf { operators: operators.collect::<Result<_, _>>()?, ..OneOf::default() }
+    } else if as_list(operand).iter().all(|value| value.is_string() || value.is_number()) {
+        OneOf::parse(as_list(operand))?
+    } else {
+        return Err(FilterError);
     };
-    let excluded = match operand {
-        Value::Array(list) => list.iter().map(scalar).collect::<Result<Vec<_>, _>>()?,
-        Value::Object(_) => {
-            let (name, operand) = only_member(operand)?;
-            let texts = operand.as_array().map_or(std::slice::from_ref(operand), Vec::as_slice);
-            let text = |operand| Text::parse(name, operand).map(Operator::Text);
-            texts.iter().map(text).collect::<Result<Vec<_>, _>>()?
-        }
-        value => vec![scalar(value)?],
-    };
-    if excluded.is_empty() { Err(FilterError) } else { Ok(Operator::AnythingBut(excluded)) }
+    if excluded == OneOf::default() { Err(FilterError) } else { Ok(Operator::AnythingBut(excluded)) }
 }
 
 impl Comparison {

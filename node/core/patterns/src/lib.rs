@@ -1,17 +1,20 @@
-//! Filter patterns (`FilterCriteria`), which select the records that a trigger passes to its function. The syntax is
-//! that of EventBridge (Lambda Developer Guide, "Filter rule syntax"; Amazon EventBridge User Guide, "Comparison
-//! operators for use in event patterns").
+//! Event patterns, which select the events of a rule, the messages of a subscription and the records of a mapping
+//! (Amazon EventBridge User Guide, "Comparison operators for use in event patterns").
 //!
-//! Parsing terminates and never panics for any input, and rejects invalid patterns. Matching visits each part of a
-//! record once for each part of the pattern that applies to it.
+//! A record that does not match is dropped, so every doubt counts as a match: see [`Filter::matches`] and [`read`].
 //!
 //! quamina 0.7 has a similar syntax, but lacks `$or`, and misses matches if a list holds a value beside `exists`.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod operator;
+mod reader;
 #[cfg(test)]
 mod tests;
 
-use operator::Operator;
+pub use reader::read;
+
+use operator::OneOf;
 use serde_json::{Map, Value};
 
 /// The maximum length of a filter pattern, in characters.
@@ -19,6 +22,8 @@ pub const PATTERN_CHARACTERS_MAX: usize = 4_096;
 /// The maximum number of patterns per mapping. This is AWS's default quota, which AWS raises to ten on request.
 pub const PATTERNS_MAX: usize = 5;
 
+/// The steps that one pattern may take for a record. It suffices to look up each element of the longest array.
+const STEPS_MAX: u64 = 1_000_000;
 /// The name of the pattern member that lists alternative patterns.
 const OR: &str = "$or";
 
@@ -27,7 +32,7 @@ const OR: &str = "$or";
 #[error("Invalid filter pattern definition.")]
 pub struct FilterError;
 
-/// The filter of an event source mapping. A record passes if it matches any pattern, or if there are no patterns.
+/// A list of patterns. A record passes if it matches any pattern, or if there are no patterns.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Filter {
     patterns: Vec<Pattern>,
@@ -38,6 +43,11 @@ pub struct Filter {
 pub struct Budget(pub u64);
 
 impl Budget {
+    /// The steps that one request may take on an async worker.
+    pub const INLINE: Budget = Budget(100_000);
+    /// No limit beyond that of each pattern. Only for a thread of its own.
+    pub const UNLIMITED: Budget = Budget(u64::MAX);
+
     /// Takes steps from the budget, and returns whether any remain.
     fn spend(&mut self, steps: usize) -> bool {
         self.0 = self.0.saturating_sub(steps as u64);
@@ -57,21 +67,14 @@ struct Pattern {
 enum Member {
     /// A pattern for a nested object.
     Nested(Pattern),
-    /// Operators of which at least one must match the field's value.
-    OneOf(Vec<Operator>),
+    OneOf(OneOf),
 }
 
 impl Filter {
-    /// Parses the JSON patterns of a mapping's `FilterCriteria`.
+    /// Parses JSON patterns.
     pub fn parse<'t>(patterns: impl IntoIterator<Item = &'t str>) -> Result<Filter, FilterError> {
         let patterns = patterns.into_iter().map(Pattern::parse).collect::<Result<Vec<_>, _>>()?;
         Ok(Filter { patterns })
-    }
-
-    /// Returns whether a record's JSON passes the filter. Invalid JSON would be a bug in Stator, so such a record
-    /// passes instead of being lost.
-    pub fn accepts(&self, json: &[u8]) -> bool {
-        self.accepts_all() || serde_json::from_slice(json).map_or(true, |json| self.matches(&json))
     }
 
     /// Returns whether the filter has no patterns, and so accepts every record.
@@ -79,16 +82,26 @@ impl Filter {
         self.patterns.is_empty()
     }
 
-    /// Returns whether a parsed record, in the form that the function receives, passes the filter.
+    /// Returns whether a record passes the filter. This may take a few milliseconds for each pattern.
+    ///
+    /// Once a pattern has taken a million steps, the remaining arrays and long texts count as matching. All other
+    /// fields are still compared, so a rule never gets the events of another source.
     pub fn matches(&self, record: &Value) -> bool {
-        self.matches_within(record, &mut Budget(u64::MAX)) == Some(true)
+        self.matches_within(record, &mut Budget { ..Budget::UNLIMITED }) != Some(false)
     }
 
-    /// Like [`matches`](Filter::matches), but returns `None` once the budget is spent. Use it if one record meets many
-    /// filters, because the cost is the product of their sizes.
-    pub fn matches_within(&self, record: &Value, budget: &mut Budget) -> Option<bool> {
-        let is_match = self.accepts_all() || self.patterns.iter().any(|pattern| pattern.matches(Some(record), budget));
-        (budget.0 > 0).then_some(is_match)
+    /// Like [`matches`](Filter::matches), but also subtracts the steps from a budget that several filters share.
+    /// Returns `None` once that is spent.
+    pub fn matches_within(&self, record: &Value, shared: &mut Budget) -> Option<bool> {
+        let is_match = self.accepts_all()
+            || self.patterns.iter().any(|pattern| {
+                let limit = STEPS_MAX.min(shared.0);
+                let mut own = Budget(limit);
+                let is_match = pattern.matches(Some(record), &mut own);
+                shared.0 -= limit - own.0;
+                is_match
+            });
+        (shared.0 > 0).then_some(is_match)
     }
 }
 
@@ -110,10 +123,7 @@ impl Pattern {
             match value {
                 Value::Array(list) if name == OR => pattern.alternatives.push(alternatives(list)?),
                 Value::Array(list) if list.is_empty() => return Err(FilterError),
-                Value::Array(list) => {
-                    let operators = list.iter().map(Operator::parse).collect::<Result<Vec<_>, _>>()?;
-                    pattern.members.push((name.clone(), Member::OneOf(operators)));
-                }
+                Value::Array(list) => pattern.members.push((name.clone(), Member::OneOf(OneOf::parse(list)?))),
                 Value::Object(nested) if !nested.is_empty() => {
                     pattern.members.push((name.clone(), Member::Nested(Pattern::from_object(nested)?)));
                 }
@@ -125,10 +135,8 @@ impl Pattern {
 
     /// Returns whether `value` matches. `None` is an absent field, which only `exists: false` matches.
     fn matches(&self, value: Option<&Value>, budget: &mut Budget) -> bool {
-        if !budget.spend(1) {
-            return false;
-        }
-        // An array matches if a single element matches the whole pattern. Without a budget, the result is ignored.
+        budget.spend(self.members.len().max(1));
+        // An array matches if a single element matches the whole pattern.
         if let Some(Value::Array(elements)) = value
             && !elements.is_empty()
         {
@@ -138,7 +146,7 @@ impl Pattern {
             let field = value.and_then(|value| field(value, name));
             match rule {
                 Member::Nested(pattern) => pattern.matches(field, budget),
-                Member::OneOf(operators) => operators.iter().any(|operator| operator.matches(field, budget)),
+                Member::OneOf(allowed) => allowed.matches(field, budget),
             }
         });
         all && self.alternatives.iter().all(|list| list.iter().any(|pattern| pattern.matches(value, budget)))
