@@ -19,7 +19,7 @@ pub fn document(input: &[u8]) {
             continue;
         }
         for (swagger, yaml) in [(false, true), (true, false)] {
-            let options = ExportOptions { swagger, yaml, extensions: true, url: String::new() };
+            let options = ExportOptions { swagger, yaml, extensions: true, authorizers: true, url: String::new() };
             export(&api, &api.definition, &options).expect("an imported API can be exported");
         }
     }

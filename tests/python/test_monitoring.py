@@ -56,6 +56,11 @@ def test_node_exports_every_referenced_metric(tmp_path):
     cluster = clusters.start(clusters.with_web(home.cluster))
     try:
         connect("sqs", cluster).create_queue(QueueName="jobs")
+        sns = connect("sns", cluster)
+        topic = sns.create_topic(Name="lost")["TopicArn"]
+        sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=topic.replace(":sns:", ":sqs:"))
+        sns.publish(TopicArn=topic, Message="for a queue that does not exist")
+        clusters.wait_until(lambda: "stator_discarded_total{" in home.node.metrics(), description="the discard")
         clusters.start(away.cluster)
         home.link(away)
         clusters.wait_until(

@@ -286,7 +286,7 @@ def test_client_cannot_forge_the_recursion_depth_in_the_trace_header(cluster, so
     """Otherwise a client could hide its changes from functions. Nodes that skip signature checks trust every caller."""
     mapping()
     client = cluster.client()
-    trace = {"X-Amzn-Trace-Id": "Root=1-5759e988-bd862e3fe1be46a994272793;Lineage=1:1c168adb:16"}
+    trace = {"X-Amzn-Trace-Id": "Root=1-5759e988-bd862e3fe1be46a994272793;Lineage=250:1c168adb:1"}
     client.meta.events.register("before-call.dynamodb.PutItem", lambda params, **_: params["headers"].update(trace))
     client.put_item(TableName=source["TableName"], Item={"pk": {"S": "claims"}})
     client = cluster.client()

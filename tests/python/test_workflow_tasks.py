@@ -303,14 +303,14 @@ def test_end_of_an_execution_is_an_event_on_the_default_bus(web_node, machine):
     assert (event["detail-type"], event["resources"]) == ("Step Functions Execution Status Change", [execution.arn])
 
 
-def test_rule_starts_an_execution_whose_tasks_count_the_hops(web_node, machine, function):
+def test_rule_starts_an_execution_whose_tasks_continue_its_lineage(web_node, machine, function):
     started, source = machine(task(function.arn)), unique("shop")
     role = create_role(web_node, allow("states:StartExecution"), trust=trust_policy(Service="events.amazonaws.com"))
     add_rule(web_node, {"source": [source]}, Arn=started.arn, RoleArn=role, InputPath="$.detail")
     connect("events", web_node).put_events(Entries=[{"Source": source, "DetailType": "a", "Detail": '{"pet": 7}'}])
     output = first_execution(started).output()
     assert output["event"] == {"pet": 7} and output["trace"].startswith("Root=")
-    assert output["trace"].endswith(":3"), "the rule, the execution and the function each count"
+    assert "Lineage=2:" in output["trace"], "the state machine and the function each count"
 
 
 def test_schedule_starts_an_execution_with_its_input(web_node, machine):

@@ -121,8 +121,23 @@ fn alternative_beside_exists_false_matches_in_both_orders() {
 #[test]
 fn matching_beyond_the_budget_gives_no_result() {
     let (filter, record) = (Filter::parse([r#"{"k": [1, 2]}"#]).expect("a pattern"), json!({"k": vec![0; 100]}));
-    assert_eq!(filter.matches_within(&record, &mut Budget(150)), None);
-    assert_eq!(filter.matches_within(&record, &mut Budget(250)), Some(false));
+    assert_eq!(filter.matches_within(&record, &mut Budget(50)), None);
+    assert_eq!(filter.matches_within(&record, &mut Budget(150)), Some(false));
+}
+
+#[test]
+fn long_array_is_looked_up_in_a_long_list_within_the_budget() {
+    let pattern = json!({ "ids": Vec::from_iter(1_000..1_800) }).to_string();
+    assert!(!Filter::parse([&*pattern]).expect("a pattern").matches(&json!({ "ids": vec![0; 500_000] })));
+}
+
+#[test]
+fn pattern_beyond_its_budget_matches_only_if_its_other_fields_do() {
+    let prefixes = Vec::from_iter((0..200).map(|number| json!({ "prefix": number.to_string() })));
+    let pattern = json!({ "ids": prefixes, "source": ["shop"] }).to_string();
+    let filter = Filter::parse([&*pattern]).expect("a pattern");
+    let matches = |source| filter.matches(&json!({ "ids": vec!["x"; 10_000], "source": source }));
+    assert_eq!(["shop", "payroll"].map(matches), [true, false]);
 }
 
 #[test]

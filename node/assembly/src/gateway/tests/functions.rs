@@ -163,7 +163,9 @@ async fn dropping_the_future_of_an_event_source_invocation_cancels_the_running_f
         }
     };
     tokio::select! {
-        outcome = node.invoker.invoke("slow", Bytes::from_static(b"\"hang\""), Default::default(), deadline) => panic!("{outcome:?}"),
+        outcome = node.invoker.invoke("slow", "\"hang\"".into(), Default::default(), deadline) => {
+                panic!("{outcome:?}")
+            }
         () = has_started => {}
     }
     assert_eq!(hanging(), 0);

@@ -1,21 +1,16 @@
 //! `stator iam explain`: reads the policies through the public APIs, and decides a request with them.
 
+mod resources;
+
 use crate::{
     args::AnyTarget,
-    commands::connection::{
-        call_failed, connect_any,
-        dynamodb::{DynamoDb, Refusal},
-        iam::Iam,
-    },
+    commands::connection::{call_failed, connect_any, dynamodb::DynamoDb, iam::Iam},
     output,
 };
 use clap::Args;
-use serde_json::{Value, json};
 use stator_aws::arn::{Arn, Owner};
 use stator_environment::Environment;
-use stator_iam_model::tools::{
-    Account, Principal, Simulation, Subject, TableState, parse_denial, table_and_policy_holder, user_of_access_key,
-};
+use stator_iam_model::tools::{Account, Principal, Simulation, Subject, parse_denial, user_of_access_key};
 use stator_proto::admin::StatusRequest;
 use stator_server::error::ServerError;
 use std::process::ExitCode;
@@ -85,10 +80,10 @@ pub async fn run(arguments: ExplainArgs) -> Result<ExitCode, ServerError> {
     if let Some(index) = index {
         resource = format!("{resource}/index/{index}");
     }
-    let table = read_table(&mut dynamodb, &resource).await?;
+    let state = resources::read(&mut dynamodb, &resource).await?;
     let now_ms = Environment::system().clock.wall_ms();
     let simulation = Simulation { action: &action, resource: &resource, context: &context, region: &region, now_ms };
-    let report = simulation.run(&account, subject, table).map_err(ServerError::Administration)?;
+    let report = simulation.run(&account, subject, state).map_err(ServerError::Administration)?;
     output::line(&report.text);
     if is_message && report.is_allowed {
         output::line(
@@ -136,34 +131,4 @@ async fn read_account(iam: &Iam) -> Result<Account, ServerError> {
 
 fn too_many_pages() -> ServerError {
     ServerError::Administration(format!("a list has more than {PAGES_MAX} pages: check the endpoint"))
-}
-
-/// Reads the policy and tags of a table, index or stream. Other resources, and missing ones, have none.
-async fn read_table(dynamodb: &mut DynamoDb, resource: &str) -> Result<TableState, ServerError> {
-    let mut state = TableState::default();
-    let Some((table, policy_holder)) = table_and_policy_holder(resource) else { return Ok(state) };
-    let reply = dynamodb.call("GetResourcePolicy", json!({ "ResourceArn": policy_holder }).to_string()).await;
-    if reply.as_ref().is_err_and(|refusal| refusal.name == "ResourceNotFoundException") {
-        output::warning(&format!("{policy_holder} does not exist, so it has no resource policy and no tags"));
-        return Ok(state);
-    }
-    state.policy = match reply {
-        Err(refusal) if refusal.name == "PolicyNotFoundException" => None,
-        reply => reply.map_err(unreadable)?["Policy"].as_str().map(str::to_owned),
-    };
-    let mut request = json!({ "ResourceArn": table });
-    for _ in 0..PAGES_MAX {
-        let page = dynamodb.call("ListTagsOfResource", request.to_string()).await.map_err(unreadable)?;
-        let entry = |tag: &Value| Some((tag["Key"].as_str()?.to_owned(), tag["Value"].as_str()?.to_owned()));
-        state.tags.extend(page["Tags"].as_array().into_iter().flatten().filter_map(entry));
-        if page["NextToken"].is_null() {
-            return Ok(state);
-        }
-        request["NextToken"] = page["NextToken"].clone();
-    }
-    Err(too_many_pages())
-}
-
-fn unreadable(refusal: Refusal) -> ServerError {
-    ServerError::Administration(format!("cannot read the table's resource policy and tags: {}", refusal.message))
 }

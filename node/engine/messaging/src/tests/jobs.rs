@@ -132,7 +132,12 @@ fn quota_refuses_clients_until_messages_are_deleted_also_for_partitions_that_the
         while append(QUEUE, large()).await.is_ok() {
             accepted += 1;
         }
-        assert_eq!(accepted, 9);
+        assert_eq!(accepted, 5, "one entity gets about half of what clients may use");
+        let others = Vec::from_iter((1..=4).map(|number| entity(9, number << 60 | 2)));
+        for other in others {
+            sleep(6 * SECOND).await;
+            assert!(append(other, large()).await.is_ok());
+        }
         sleep(6 * SECOND).await;
         for token in (0..16).map(|number| number << 60 | 1) {
             assert_eq!(append(entity(9, token), pulled("a")).await, Err(Refusal::QuotaExceeded.into()));
@@ -140,8 +145,8 @@ fn quota_refuses_clients_until_messages_are_deleted_also_for_partitions_that_the
         let created_ms = cluster.client().age_ms();
         let origin = Some(stator_messages::Origin { sender: "topic".into(), sequence: 1, created_ms });
         let short_lived = NewMessage { origin: origin.clone().map(|origin| origin.short_lived()), ..pulled("new") };
-        assert_eq!(append(QUEUE, short_lived).await, Err(Refusal::QuotaExceeded.into()));
-        assert!(append(QUEUE, NewMessage { origin, ..pulled("moved") }).await.is_ok());
+        assert_eq!(append(entity(9, 3), short_lived).await, Err(Refusal::QuotaExceeded.into()));
+        assert!(append(entity(9, 3), NewMessage { origin, ..pulled("moved") }).await.is_ok());
         for stored in cluster.receive(2, Duration::ZERO).await {
             assert!(cluster.settle(&stored, Action::Delete).await);
         }

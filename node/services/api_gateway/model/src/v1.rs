@@ -27,6 +27,8 @@ mod usage_plans;
 mod validators;
 mod values;
 
+pub(crate) use gateway_responses::is_gateway_response_type;
+
 pub use dispatch::{execute, route};
 pub use error::Error;
 pub use generated::Operation;

@@ -36,6 +36,9 @@ use tokio::sync::Semaphore;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Bounds the load that connecting and disconnecting clients can put on the database.
 const DATABASE_CALLS_MAX: usize = 32;
+/// The time for which a reply waits for room in the queue of its socket.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+const REPLY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The time for which a stopping node waits for its `$disconnect` events to be queued.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -199,6 +202,27 @@ impl Connections {
         result
     }
 
+    /// Queues a route's reply, and waits for room if the client is slow. A client that stays too slow is disconnected,
+    /// so that it cannot miss a reply unnoticed. Returns whether the reply was queued.
+    pub(crate) async fn reply(&self, connection: &Connection, message: &[u8]) -> bool {
+        let environment = self.node.environment();
+        let (until, mut result) = (environment.clock.elapsed() + REPLY_TIMEOUT, connection.sender.send(message));
+        while result == Err(SendError::Full) && environment.clock.elapsed() < until {
+            environment.sleep(REPLY_RETRY_INTERVAL).await;
+            result = connection.sender.send(message);
+        }
+        match result {
+            Ok(()) => _ = self.metrics.sent_messages.inc(),
+            Err(SendError::Closed) => {}
+            Err(_) => {
+                self.metrics.refused_messages.inc();
+                environment.discard(("api", api_of(&connection.info.id)), "slow_client", 1, &"a WebSocket is closed");
+                connection.sender.close(Close::going_away());
+            }
+        }
+        result.is_ok()
+    }
+
     /// Runs an operation on the connection's node, at most once, and returns the body of the response.
     async fn call(&self, id: &str, operation: Operation, body: Bytes) -> Result<Bytes, CallError> {
         let owner = ConnectionId::parse(id).ok_or(CallError::Gone)?.node;
@@ -260,4 +284,8 @@ impl Handler for PeerHandler {
             postcard::to_stdvec(&reply).map(Bytes::from).map_err(|error| error.to_string())
         })
     }
+}
+
+fn api_of(connection_id: &str) -> &str {
+    ConnectionId::parse(connection_id).map_or("", |id| id.api_id)
 }

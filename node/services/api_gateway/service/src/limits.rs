@@ -75,7 +75,7 @@ impl Limits {
         let throttles = [
             client.and_then(Client::plan_throttle),
             client.and_then(|client| client.method_throttle(&request)),
-            request.stage_throttle(),
+            request.stage_throttle("stage"),
         ];
         let mut tokens = Vec::new();
         for (id, limit) in throttles.into_iter().flatten() {
@@ -87,6 +87,13 @@ impl Limits {
         }
         tokens.into_iter().for_each(throttle::Token::consume);
         Ok(client.map(|client| client.key.clone()))
+    }
+
+    /// Admits an invocation of a route's authorizer. It has the route's rate in a bucket of its own, so that wrong
+    /// tokens neither run the function without a limit nor throttle the callers whose results are cached.
+    pub async fn admit_authorizer(&self, request: LimitedRequest<'_>) -> Result<(), GatewayError> {
+        let Some((id, limit)) = request.stage_throttle("authorizer") else { return Ok(()) };
+        throttle::acquire(self.throttles.get(id, &self.store)?, limit).await.map(throttle::Token::consume)
     }
 
     /// Returns unused quota and stores the latest usage. Call it after the last request, before the node closes.
@@ -132,13 +139,13 @@ impl LimitedRequest<'_> {
 
     /// The methods of an `ANY` route share a bucket unless they have their own limits, so that a client gains nothing
     /// by varying the method.
-    fn stage_throttle(&self) -> Option<(ItemId, Throttle)> {
+    fn stage_throttle(&self, bucket: &str) -> Option<(ItemId, Throttle)> {
         let defaults = (self.route.method.as_str(), &self.stage.default_route_settings);
         let mut levels = self.settings(&self.stage.route_settings).into_iter().flatten().chain([defaults]);
         let (method, _) = levels.clone().find(|(_, it)| it.rate_limit.is_some() || it.burst_limit.is_some())?;
         let rate = levels.clone().find_map(|(_, it)| it.rate_limit).unwrap_or(Throttle::ACCOUNT.rate);
         let burst = levels.find_map(|(_, it)| it.burst_limit).unwrap_or(Throttle::ACCOUNT.burst);
-        Some((ItemId::of(&["stage", self.api_id, self.stage_name, method, &self.route.path]), Throttle { rate, burst }))
+        Some((ItemId::of(&[bucket, self.api_id, self.stage_name, method, &self.route.path]), Throttle { rate, burst }))
     }
 }
 

@@ -43,7 +43,7 @@ use stator_api_gateway_model::protocol::{
     EndpointKind, GatewayError, Request, RequestMetadata, response::add_request_id,
 };
 use stator_cluster::Node;
-use stator_environment::{Environment, Tasks};
+use stator_environment::{Environment, FairPool, Tasks};
 use stator_gateway::{Gateway, PublicEndpoint, PublicService, RoleClient};
 use stator_lambda_service::Functions;
 use stator_logs_service::Logs;
@@ -54,7 +54,6 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::Semaphore;
 
 const SERVICE_PRINCIPAL: &str = "apigateway.amazonaws.com";
 /// The name that AWS gives to the sessions of an integration's role.
@@ -63,7 +62,7 @@ const SESSION_NAME: &str = "BackplaneAssumeRoleSession";
 const BODY_BYTES_MAX: usize = 10 << 20;
 const RESPONSE_CACHE_BYTES_MAX: u64 = 64 << 20;
 /// The limit on concurrent integrations that use the database, so that public clients cannot displace its own clients.
-const DATABASE_CALLS_MAX: usize = 64;
+const DATABASE_CALLS_MAX: usize = 128;
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 
 type Result<T, E = GatewayError> = std::result::Result<T, E>;
@@ -101,7 +100,7 @@ pub struct DataPlane {
     responses: Cache<Response<Bytes>>,
     cpu_pool: CpuPool,
     roles: RoleClient,
-    database_calls: Semaphore,
+    database_calls: FairPool,
     metrics: Metrics,
     pub failures: Failures,
     id_seed: u128,
@@ -135,7 +134,7 @@ impl DataPlane {
             responses: Cache::new(RESPONSE_CACHE_BYTES_MAX),
             cpu_pool: CpuPool::new(environment.clone()),
             roles: RoleClient::new(SERVICE_PRINCIPAL, SESSION_NAME),
-            database_calls: Semaphore::new(DATABASE_CALLS_MAX),
+            database_calls: FairPool::new(DATABASE_CALLS_MAX),
             metrics: Metrics::new(registry),
             failures: Failures::default(),
             id_seed: environment.random.next_u128(),
@@ -159,10 +158,14 @@ impl DataPlane {
     /// Runs a job that converts `bytes` of input, off the async workers if that is large. Fails under overload.
     pub async fn convert<T: Send + 'static>(
         &self,
-        bytes: usize,
+        (endpoint, bytes): (&str, usize),
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        if bytes <= cpu_pool::INLINE_BYTES_MAX { Ok(job()) } else { self.cpu_pool.run(move || Ok(job())).await }
+        if bytes <= cpu_pool::INLINE_BYTES_MAX {
+            Ok(job())
+        } else {
+            self.cpu_pool.run(endpoint, move || Ok(job())).await
+        }
     }
 
     /// Describes the failing key fetches and the recent failed requests of this node, for `stator status`.

@@ -15,7 +15,7 @@ use stator_eventbridge_model::{
     state::{BusChange, Buses, DEFAULT_BUS, RuleChange, RuleSettings, Tags, Target, TargetInput},
 };
 use stator_iam::{Document, Entity, EntityKind, Iam, IamChange, Metadata, Policies, Role, ServiceRole};
-use stator_item::{Lineage, };
+use stator_item::Lineage;
 use stator_messages::{EntityId, Mode, retry::RetryPolicy};
 use stator_messaging::{AnyTarget, Envelope, Messaging, SendError, SendResults, Sender, Settings, Target as _};
 use stator_testkit::simulate;
@@ -327,7 +327,7 @@ fn bus_denies_single_events_by_the_newest_policy_of_a_role_that_trusts_the_rule(
                 .await;
             sent.map(|results| Vec::from_iter(results.iter().map(Result::is_ok)))
         };
-        assert_eq!(send(&stale, "r", ["other", "s"]).await, Ok(vec![false, true]));
+        assert_eq!(send(&stale, "r", ["s", "other"]).await, Ok(vec![true, false]));
         assert!(matches!(send(&tables.catalog(), "r", ["other"; 2]).await, Err(SendError::Denied(_))));
         assert!(matches!(send(&tables.catalog(), "untrusted", ["s"; 2]).await, Err(SendError::Denied(_))));
         assert_eq!(fixture.received("q", 1).await.len(), 1);

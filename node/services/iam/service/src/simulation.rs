@@ -9,7 +9,10 @@ use context::SimulatedContext;
 use stator_aws::query::QueryError;
 use stator_gateway::{ANY_RESOURCE, Keys};
 use stator_iam::{Entity, EntityKind, IamRefusal, Identity, managed};
-use stator_iam_model::api::{generated as wire, invalid_input, pagination::Page, refusal_error};
+use stator_iam_model::{
+    api::{generated as wire, invalid_input, pagination::Page, refusal_error},
+    tools::with_node_keys,
+};
 use stator_policy::{
     Action, Caller, Denial, Explanation, Kind, Layer, Match, NamedPolicy, Permissions, Policy, Position, explain,
 };
@@ -160,7 +163,7 @@ impl Simulation {
     fn decide(&self, action: Action<'_>, resource: &str) -> Result<wire::ResourceSpecificResult, QueryError> {
         let request = self.context.request(action, resource);
         let Explanation { decision, matched, missing_keys, steps } =
-            explain(&request, &self.permissions, self.resource_policy.as_deref());
+            with_node_keys(&request, |request| explain(request, &self.permissions, self.resource_policy.as_deref()));
         self.steps.set(self.steps.get().saturating_add(steps));
         if self.steps.get() > STEPS_MAX {
             return Err(invalid_input("The simulation needs too many comparisons. Name fewer actions or resources."));

@@ -38,8 +38,10 @@ pub struct ExportOptions {
     pub swagger: bool,
     /// Whether to write YAML instead of JSON.
     pub yaml: bool,
-    /// Whether to include integrations, authorizers and the other settings that only API Gateway understands.
+    /// Whether to include the integrations, which may have secrets, and the API's other settings.
     pub extensions: bool,
+    /// Whether to include the authorizers.
+    pub authorizers: bool,
     /// The URL under which the routes are served, including the stage.
     pub url: String,
 }
@@ -197,7 +199,7 @@ impl Exporter<'_> {
             let auth_type = authorizer.auth_type.as_deref().or(is_rest.then_some("custom"));
             header_scheme(header.map_or("Unused", |(_, name)| name), auth_type)
         };
-        if self.options.extensions {
+        if self.options.authorizers {
             let format = name_of(PAYLOAD_FORMATS, authorizer.payload_format).filter(|_| !is_rest && !is_jwt);
             scheme[extension!("authorizer")] = object! {
                 "type" => name_of(AUTHORIZER_TYPES, authorizer.kind),

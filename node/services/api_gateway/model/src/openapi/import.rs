@@ -234,6 +234,10 @@ impl<'a> Importer<'a> {
             definition.policy = Some(expand_policy(&text, &options.execute_api_arn)?);
         }
         for node in root.get(extension!("gateway-responses"))?.members()? {
+            node.check_members(&["responseParameters", "responseTemplates", "statusCode"])?;
+            if !crate::v1::is_gateway_response_type(node.key) {
+                return Err(invalid(format!("'{}' is not a type of gateway response", node.key)));
+            }
             let response = GatewayResponse {
                 status: node.get("statusCode")?.integer()?,
                 parameters: node.get("responseParameters")?.text_map()?,

@@ -57,7 +57,8 @@ fn export_in_each_format_imports_as_the_same_api() {
     for (kind, document) in [(ApiKind::Rest, CHALICE), (ApiKind::Rest, REST), (ApiKind::Http, HTTP)] {
         let api = create(kind, document).unwrap();
         for (swagger, yaml) in [(false, false), (false, true), (true, false), (true, true)] {
-            let options = ExportOptions { swagger, yaml, extensions: true, url: "https://host/live".into() };
+            let options =
+                ExportOptions { swagger, yaml, extensions: true, authorizers: true, url: "https://host/live".into() };
             let exported = String::from_utf8(export(&api, &api.definition, &options).unwrap()).unwrap();
             assert_eq!(create(kind, &exported).unwrap(), api, "{exported}");
         }

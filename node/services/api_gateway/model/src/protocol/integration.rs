@@ -257,12 +257,15 @@ impl CompiledIntegration {
     /// Unlike on AWS, the path always counts, because authorization depends on it.
     ///
     /// Returns `None` if the request must bypass the cache, because a declared parameter is not UTF-8. All such bytes
-    /// read as U+FFFD, but the backend can tell them apart.
+    /// read as U+FFFD, but the backend can tell them apart. So must one for which a `$context` variable has no
+    /// value, because that variable was meant to separate callers.
     pub fn cache_key(&self, context: &Context<'_>, generation: u64) -> Result<Option<Vec<u8>>, GatewayError> {
         let (StageContext { api_id, name, deployment_id, variables, .. }, request) = (context.stage, context.request);
         let declared = self.cache_key.iter().map(|expression| expression.inputs(Message::request(context)));
         let declared: Vec<_> = declared.collect::<Result<_, _>>()?;
-        if declared.iter().flatten().any(|value| value.contains(char::REPLACEMENT_CHARACTER)) {
+        if declared.iter().flatten().any(|value| value.contains(char::REPLACEMENT_CHARACTER))
+            || self.cache_key.iter().any(|expression| expression.lacks_context_value(context))
+        {
             return Ok(None);
         }
         let encoding = (

@@ -20,6 +20,11 @@ const TYPES: &[(Option<u16>, &[&str])] = &[
     (Some(504), &["INTEGRATION_FAILURE", "INTEGRATION_TIMEOUT"]),
 ];
 
+/// Returns whether `name` is a type of gateway response, such as `DEFAULT_4XX`.
+pub(crate) fn is_gateway_response_type(name: &str) -> bool {
+    TYPES.iter().any(|(_, names)| names.contains(&name))
+}
+
 fn find_or_default(api: &Api, name: &str) -> GatewayResponse {
     api.definition.gateway_responses.get(name).cloned().unwrap_or_else(|| GatewayResponse {
         status: TYPES.iter().find(|(_, names)| names.contains(&name)).and_then(|(status, _)| *status),

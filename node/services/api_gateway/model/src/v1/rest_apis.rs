@@ -146,11 +146,13 @@ pub fn export(
     let deployment =
         stages::find(api, &input.stage_name)?.deployment_id.as_ref().and_then(|id| api.deployments.get(id));
     let definition = deployment.ok_or_else(|| not_found("Deployment identifier"))?.definition.decode()?;
-    let mut extensions = query_parameter(request, "extensions").unwrap_or_default().split(',');
+    let extensions = query_parameter(request, "extensions").unwrap_or_default();
+    let has = |kind| extensions.split(',').map(str::trim).any(|name| name == kind || name == "apigateway");
     let options = ExportOptions {
         swagger: one_of(&input.export_type, &["swagger", "oas30"])? == "swagger",
         yaml: input.accepts.is_some_and(|accepts| accepts.contains("yaml")),
-        extensions: extensions.any(|name| matches!(name.trim(), "apigateway" | "integrations" | "authorizers")),
+        extensions: has("integrations"),
+        authorizers: has("authorizers"),
         url: format!("{}/{}", transaction.endpoint(&api.id), input.stage_name),
     };
     let suffix = if options.yaml { "yaml" } else { "json" };

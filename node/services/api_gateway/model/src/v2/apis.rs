@@ -217,6 +217,7 @@ pub fn export(call: &mut Call<'_>) -> Result<Response> {
         }
     }
     let extensions = input.include_extensions != Some(false);
-    let options = ExportOptions { swagger: false, yaml: input.output_type == "YAML", extensions, url };
+    let options =
+        ExportOptions { swagger: false, yaml: input.output_type == "YAML", extensions, authorizers: extensions, url };
     call.respond(wire::ExportApiResponse { body: openapi::export(&api, &api.definition, &options)? })
 }

@@ -35,10 +35,16 @@ pub fn set_text(field: &mut Option<String>, member: Option<String>) {
     set(field, member.map(non_empty));
 }
 
-/// Merges entries into a map. An empty value removes its key.
+/// Applies an update to a map. An empty value deletes its key, except in a mapping such as `remove:header.NAME`, whose
+/// value is empty by definition: it is stored, unless it replaces a value such as `''`.
 pub fn merge(map: &mut StringMap, member: Option<StringMap>) {
-    map.extend(member.into_iter().flatten());
-    map.retain(|_, value| !value.is_empty());
+    for (key, value) in member.into_iter().flatten() {
+        if !value.is_empty() || key.starts_with("remove:") && map.get(&key).is_none_or(String::is_empty) {
+            map.insert(key, value);
+        } else {
+            map.remove(&key);
+        }
+    }
 }
 
 pub fn non_empty<T: Default + PartialEq>(value: T) -> Option<T> {

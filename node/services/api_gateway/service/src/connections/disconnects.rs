@@ -36,7 +36,7 @@ pub(super) struct Backlog(BTreeMap<String, usize>);
 
 impl Backlog {
     fn add(&mut self, connection_id: &str) {
-        let api_id = ConnectionId::parse(connection_id).map_or("", |id| id.api_id);
+        let api_id = super::api_of(connection_id);
         *self.0.entry(api_id.to_owned()).or_default() += 1;
     }
 
@@ -102,7 +102,10 @@ impl Connections {
                     let event = HttpEvent { request_id, trace_id, payload: event.into() };
                     self.functions.enqueue_http(&target, event).await.map_err(reason)?;
                 }
-                Err(error) => tracing::warn!(%error, "discarded the $disconnect event of a WebSocket connection"),
+                Err(error) => {
+                    let api = source_arn.split([':', '/']).nth(5).unwrap_or_default();
+                    self.node.environment().discard(("api", api), "denied", 1, &format_args!("$disconnect: {error}"));
+                }
             }
         }
         if let Some((node, id)) = row

@@ -137,7 +137,7 @@ impl Cluster {
                 membership: node,
                 runner: runner.clone(),
                 buckets: buckets.clone(),
-                settings: Default::default(),
+                settings: stator_lambda_service::Settings { policies_are_enforced: false, ..Default::default() },
             };
             let (functions, mut messaging) =
                 (Functions::new(deps, registry), Messaging::new(jobs, &Default::default(), registry));

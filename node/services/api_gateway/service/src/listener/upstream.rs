@@ -21,7 +21,7 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use stator_environment::{BoxFuture, Environment, ScopedTask};
+use stator_environment::{BoxFuture, Environment, FairPool, Holder, ScopedTask, Share};
 use stator_oidc::{Fetcher, LoadTls};
 use std::{
     error::Error,
@@ -92,6 +92,8 @@ struct Client {
     settings: UpstreamSettings,
     dialer: Dialer,
     descriptors: Arc<Semaphore>,
+    /// The requests in progress, by origin, so that a slow one cannot hold all connections of the listener.
+    requests: FairPool,
     pool: Arc<Mutex<Pool>>,
     _expiry: ScopedTask,
 }
@@ -105,6 +107,7 @@ impl Upstream {
             _expiry: environment.tasks.spawn("upstream expiry", expiring).scoped(),
             dialer: Dialer::new(settings.load_tls.clone()),
             descriptors: Arc::new(Semaphore::new(settings.connections_max)),
+            requests: FairPool::new(settings.connections_max),
             environment,
             settings,
             pool,
@@ -115,9 +118,31 @@ impl Upstream {
     /// framing headers, and removes hop-by-hop headers in both directions.
     ///
     /// `timeout` limits the time until the response's head, and then each wait for more of its body.
-    pub async fn send(&self, mut request: Request<Body>, timeout: Duration) -> Result<Response<Body>, UpstreamError> {
+    pub async fn send(&self, request: Request<Body>, timeout: Duration) -> Result<Response<Body>, UpstreamError> {
+        self.exchange(request, timeout, false).await
+    }
+
+    /// Like [`send`](Upstream::send), but `timeout` limits the sum of all waits for the backend. The time for which a
+    /// slow client holds the body back does not count.
+    pub async fn send_within(
+        &self,
+        request: Request<Body>,
+        timeout: Duration,
+    ) -> Result<Response<Body>, UpstreamError> {
+        self.exchange(request, timeout, true).await
+    }
+
+    async fn exchange(
+        &self,
+        mut request: Request<Body>,
+        timeout: Duration,
+        is_total: bool,
+    ) -> Result<Response<Body>, UpstreamError> {
         let invalid = || UpstreamError::NotAllowed("the URL must start with http[s]://HOST[:PORT]".to_owned());
         let origin = prepare(&mut request).ok_or_else(invalid)?;
+        let share =
+            self.0.requests.try_take(Holder::of(origin.authority.as_str()), 1).ok_or(UpstreamError::Overloaded)?;
+        let started = self.0.environment.clock.elapsed();
         let exchanged = self.0.environment.timeout(timeout, self.0.exchange(origin, request)).await;
         let (mut response, connection) = exchanged.ok_or(UpstreamError::Timeout)??;
         remove_hop_by_hop(response.headers_mut());
@@ -126,8 +151,16 @@ impl Upstream {
                 self.0.release(connection);
                 return Body::default();
             }
-            let body = TimedBody { incoming, timeout, timer: None };
-            Body::streamed(UpstreamBody { body, connection: Some(connection), client: self.0.clone() })
+            let waited = if is_total { self.0.environment.clock.elapsed() - started } else { Duration::ZERO };
+            let body = TimedBody { incoming, timeout: timeout.saturating_sub(waited), timer: None };
+            Body::streamed(UpstreamBody {
+                body,
+                connection: Some(connection),
+                client: self.0.clone(),
+                is_total,
+                waiting_since: None,
+                _share: share,
+            })
         }))
     }
 
@@ -283,6 +316,10 @@ struct UpstreamBody {
     body: TimedBody,
     connection: Option<UpstreamConnection>,
     client: Arc<Client>,
+    /// Whether each wait shortens the timeout of the next.
+    is_total: bool,
+    waiting_since: Option<Duration>,
+    _share: Share,
 }
 
 impl HttpBody for UpstreamBody {
@@ -294,7 +331,13 @@ impl HttpBody for UpstreamBody {
         if this.connection.is_none() {
             return Poll::Ready(None);
         }
+        let now = this.client.environment.clock.elapsed();
+        let since = *this.waiting_since.get_or_insert(now);
         let frame = ready!(this.body.poll(&this.client.environment, cx));
+        if this.is_total {
+            this.body.timeout = this.body.timeout.saturating_sub(now - since);
+        }
+        this.waiting_since = None;
         this.body.timer = None;
         let has_ended = frame.is_none() || this.body.incoming.is_end_stream();
         if has_ended && let Some(connection) = this.connection.take() {

@@ -192,6 +192,7 @@ impl RoutedCall<'_> {
         let response = match plane.authorizers.responses.get(&key, started) {
             Some(response) => response,
             None => {
+                plane.limits.admit_authorizer(self.limited_request(None)).await?;
                 let result = self.invoke_authorizer(context, lambda, &identity).await;
                 context.outcome.authorizer_latency_ms = Some(plane.elapsed_ms(started));
                 let (response, bytes) = result?;

@@ -54,7 +54,8 @@ impl Call<'_> {
             _ => return Ok(()),
         };
         let body = std::mem::take(&mut request.body);
-        let decoded = self.plane.cpu_pool.run(move || coding.decode(&body, BODY_BYTES_MAX)).await?;
+        let decoded =
+            self.plane.cpu_pool.run(&self.stage.context.api_id, move || coding.decode(&body, BODY_BYTES_MAX)).await?;
         request.body = self.received.track(decoded)?;
         request.headers.remove(header::CONTENT_ENCODING);
         request.headers.remove(header::CONTENT_LENGTH);
@@ -81,7 +82,7 @@ impl Call<'_> {
             coding.encode(&body)?
         } else {
             let body = self.received.track(body)?;
-            self.plane.cpu_pool.run(move || coding.encode(&body)).await?
+            self.plane.cpu_pool.run(&self.stage.context.api_id, move || coding.encode(&body)).await?
         };
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static(name));
         Ok(response.map(|_| Bytes::from(encoded).into()))

@@ -3,9 +3,8 @@
 
 use super::{Result, endpoints::CompiledStage, unavailable};
 use stator_api_gateway_model::protocol::{Context, EndpointKind, definition::CompiledRoute};
-use stator_environment::Environment;
+use stator_environment::{Environment, FairPool, Holder};
 use std::{sync::Arc, time::Duration};
-use tokio::sync::Semaphore;
 
 /// Bodies up to this size are converted on the async worker, because that takes well under a millisecond.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
@@ -15,26 +14,22 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct CpuPool {
     environment: Environment,
-    permits: Arc<Semaphore>,
+    threads: FairPool,
 }
 
 impl CpuPool {
     pub fn new(environment: Environment) -> CpuPool {
-        CpuPool { environment, permits: Arc::new(Semaphore::new(JOBS_MAX)) }
+        CpuPool { environment, threads: FairPool::taking_turns(JOBS_MAX) }
     }
 
-    /// Runs `job` on a blocking thread. Fails with `Unavailable` if it cannot start in time.
-    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-        let Some(Ok(permit)) = self.environment.timeout(QUEUE_TIMEOUT, self.permits.clone().acquire_owned()).await
-        else {
-            return Err(unavailable("too many requests are waiting for the conversion of their bodies"));
-        };
-        // The job owns the permit, because it continues if the client disconnects.
-        let running = self.environment.blocking(move || {
-            let _permit = permit;
-            job()
-        });
-        running.await.ok_or_else(|| unavailable("the conversion of a body panicked, or the node is stopping"))?
+    /// Runs `job` on a blocking thread, in turn with those of other endpoints. Fails if it cannot start in time.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        endpoint: &str,
+        job: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let output = self.threads.run(&self.environment, (Holder::of(endpoint), QUEUE_TIMEOUT), job).await;
+        output.ok_or_else(|| unavailable("too many requests are waiting for the conversion of their bodies"))?
     }
 
     /// Like [`run`](Self::run), with a copy of `context`. The job also gets the route, unless it is for a function URL.
@@ -55,6 +50,6 @@ impl CpuPool {
             job(&context, route)
         };
         // The future is boxed, because it would enlarge the future of every request.
-        Box::pin(self.run(with_context)).await
+        Box::pin(self.run(&context.stage.api_id, with_context)).await
     }
 }

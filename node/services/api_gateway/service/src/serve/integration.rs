@@ -16,6 +16,7 @@ use stator_api_gateway_model::protocol::{
     mapping::FUNCTION_ERROR,
 };
 use stator_aws::Error;
+use stator_environment::Holder;
 use stator_gateway::RoleRequest;
 use stator_lambda_service::{HttpInvokeError, HttpTarget};
 use std::sync::Arc;
@@ -78,7 +79,7 @@ impl RoutedCall<'_> {
                 let (head, body) = request.into_parts();
                 let request = http::Request::from_parts(head, stream.unwrap_or(received.track(body)?.into()));
                 if !is_buffered {
-                    return plane.upstream.send(request, timeout).await.map_err(upstream_error);
+                    return plane.upstream.send_within(request, timeout).await.map_err(upstream_error);
                 }
                 environment.timeout(timeout, Box::pin(self.send_buffered(request))).await
             }
@@ -107,7 +108,7 @@ impl RoutedCall<'_> {
         let (plane, target) = (self.call.plane, self.integration_target(arn)?);
         let (event, mut response) = (self.call.event(self.call.received.track(payload)?), Response::new(Bytes::new()));
         if is_async {
-            let _permit = plane.database_calls.acquire().await.map_err(unavailable)?;
+            let _permit = plane.database_calls.take(Holder::of(&self.call.stage.context.api_id), 1).await;
             plane.functions.enqueue_http(&target, event).await.map_err(invoke_error)?;
             *response.status_mut() = StatusCode::ACCEPTED;
             return Ok(response);
@@ -145,7 +146,7 @@ impl RoutedCall<'_> {
             content_type: action.service.content_type(),
             body: received.track(action.body)?,
         };
-        let permit = plane.database_calls.acquire().await.map_err(unavailable)?;
+        let permit = plane.database_calls.take(Holder::of(&self.call.stage.context.api_id), 1).await;
         // Step Functions limits its executions itself, and a slow one must not delay other routes.
         let _permit = (action.action != "StartSyncExecution").then_some(permit);
         plane.roles.send(&plane.gateway, request).await.map_err(|error| match error {

@@ -189,6 +189,18 @@ impl RoutedCall<'_> {
         result
     }
 
+    pub(super) fn limited_request<'r>(&'r self, api_key: Option<&'r [u8]>) -> LimitedRequest<'r> {
+        let Call { stage, received, .. } = self.call;
+        LimitedRequest {
+            api_id: &stage.context.api_id,
+            stage_name: &stage.context.name,
+            stage: &stage.settings,
+            route: self.route,
+            method: received.request.method.as_str(),
+            api_key,
+        }
+    }
+
     /// Checks the API key, the quota and the rate limits.
     async fn admit(&self, context: &mut Context<'_>, authorized: Option<&AuthorizerResponse>) -> Result<()> {
         let Call { plane, stage, received } = self.call;
@@ -198,14 +210,7 @@ impl RoutedCall<'_> {
         };
         let mut may_refresh = api_key.is_some();
         loop {
-            let request = LimitedRequest {
-                api_id: &stage.context.api_id,
-                stage_name: &stage.context.name,
-                stage: &stage.settings,
-                route: self.route,
-                method: received.request.method.as_str(),
-                api_key,
-            };
+            let request = self.limited_request(api_key);
             let catalog = plane.gateway.tables.catalog();
             match plane.limits.admit(catalog.section::<Apis>(), request).await {
                 Err(GatewayError::InvalidApiKey) if may_refresh => may_refresh = false,

@@ -230,7 +230,7 @@ impl Session {
             selecting.definition.select_route(&mut received.request, &selecting.context);
             Ok(received)
         };
-        let received = if is_small { select()? } else { plane.cpu_pool.run(select).await? };
+        let received = if is_small { select()? } else { plane.cpu_pool.run(&self.api_id, select).await? };
 
         let mut recorder = self.recorder(Call { plane, stage: &stage, received: &received });
         let integrating = async {
@@ -242,15 +242,17 @@ impl Session {
                 Some(body) if body.len() > plane.socket_limits.message_bytes_max => {
                     return Err(GatewayError::BadGateway("The response exceeds --web-socket-message-max".into()));
                 }
-                Some(body) => _ = plane.connections.send(&self.connection, body),
-                None => {}
+                Some(body) if !plane.connections.reply(&self.connection, body).await => {
+                    return Err(unavailable("the socket was closed before the client could get the reply"));
+                }
+                _ => {}
             }
             Ok(response)
         };
         let result = integrating.await;
         if let Err(error) = &result {
             let message = self.connection.info.error_message(error, &received.request.id);
-            _ = plane.connections.send(&self.connection, message.as_bytes());
+            plane.connections.reply(&self.connection, message.as_bytes()).await;
         }
         recorder.finish(result);
         Ok(())

@@ -12,12 +12,12 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use stator_environment::Environment;
+use stator_environment::{Environment, FairPool, Holder};
 use std::{io, process::Stdio, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
-    sync::{Mutex, Semaphore, oneshot},
+    sync::{Mutex, oneshot},
 };
 
 const QUEUE_BYTES_MAX: usize = 16 << 20;
@@ -45,8 +45,9 @@ stator_environment::metrics! {
 pub struct Engine {
     environment: Environment,
     metrics: Metrics,
-    queue_bytes: Semaphore,
-    /// The lock is fair, so its waiters form the queue.
+    queue_bytes: FairPool,
+    /// The right to use the child process. Functions take turns, so a slow one delays another by only one run.
+    turn: FairPool,
     supervisor: Arc<Mutex<Supervisor>>,
 }
 
@@ -56,12 +57,18 @@ impl Engine {
         let metrics = Metrics::new(registry);
         let supervisor = Supervisor { environment: environment.clone(), metrics: metrics.clone(), child: None };
         let supervisor = Arc::new(Mutex::new(supervisor));
-        Arc::new(Engine { environment, metrics, queue_bytes: Semaphore::new(QUEUE_BYTES_MAX), supervisor })
+        Arc::new(Engine {
+            environment,
+            metrics,
+            queue_bytes: FairPool::new(QUEUE_BYTES_MAX),
+            turn: FairPool::taking_turns(1),
+            supervisor,
+        })
     }
 
     /// Calls the function `handler` of `code` with an event. Returns within ten seconds, and is safe to cancel.
-    pub async fn run(&self, code: &Bytes, event_json: Bytes) -> Result<Output, RunError> {
-        let reply = self.enqueue(code.clone(), event_json).await;
+    pub async fn run(&self, name: &str, code: &Bytes, event_json: Bytes) -> Result<Output, RunError> {
+        let reply = self.enqueue(Holder::of(name), code.clone(), event_json).await;
         if let Ok(Output { duration, .. }) | Err(RunError::Function { duration, .. }) = &reply {
             self.metrics.cpu_seconds.observe(duration.as_secs_f64());
         }
@@ -73,19 +80,19 @@ impl Engine {
         reply
     }
 
-    async fn enqueue(&self, code: Bytes, event_json: Bytes) -> Reply {
+    async fn enqueue(&self, function: Holder, code: Bytes, event_json: Bytes) -> Reply {
         let bytes = code.len() + event_json.len();
         if bytes > PAYLOAD_BYTES_MAX {
             let message = format!("the code and the event exceed the limit of {PAYLOAD_BYTES_MAX} bytes");
             return Err(RunError::Function { message, logs: Vec::new(), duration: Duration::ZERO });
         }
-        let _permit =
-            self.queue_bytes.try_acquire_many((bytes + QUEUE_ENTRY_BYTES) as u32).map_err(|_| RunError::Throttled)?;
-        let lock = self.supervisor.clone().lock_owned();
-        let mut supervisor = self.environment.timeout(QUEUE_TIMEOUT, lock).await.ok_or(RunError::Throttled)?;
+        let _queued = self.queue_bytes.try_take(function, bytes + QUEUE_ENTRY_BYTES).ok_or(RunError::Throttled)?;
+        let turn = self.environment.timeout(QUEUE_TIMEOUT, self.turn.take(function, 1)).await;
+        let (turn, supervisor) = (turn.ok_or(RunError::Throttled)?, self.supervisor.clone());
         let (sender, receiver) = oneshot::channel();
         // A separate task completes the exchange, so that a cancelled caller leaves no partial frame in the pipes.
         let exchange = async move {
+            let (_turn, mut supervisor) = (turn, supervisor.lock().await);
             let _ = sender.send(supervisor.run(&code, &event_json).await);
             if supervisor.child.is_none() {
                 supervisor.environment.sleep(RESTART_DELAY).await;
@@ -152,8 +159,8 @@ mod tests {
     #[tokio::test]
     async fn run_with_a_full_queue_is_throttled() {
         let engine = Engine::new(Environment::system(), &mut Registry::default());
-        engine.queue_bytes.forget_permits(QUEUE_BYTES_MAX - QUEUE_ENTRY_BYTES);
-        assert!(matches!(engine.run(&Bytes::new(), Bytes::from("{}")).await, Err(RunError::Throttled)));
+        let _queued = engine.queue_bytes.try_take(Holder::of("f"), QUEUE_BYTES_MAX);
+        assert!(matches!(engine.run("f", &Bytes::new(), Bytes::from("{}")).await, Err(RunError::Throttled)));
         assert_eq!((engine.metrics.throttles.get(), engine.metrics.process_starts.get()), (1, 0));
     }
 }

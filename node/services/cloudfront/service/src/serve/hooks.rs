@@ -94,7 +94,12 @@ impl Call<'_> {
     }
 
     async fn convert<T: Send + 'static>(&self, bytes: usize, job: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-        self.edge.deps.apis.convert(bytes, job).await.map_err(|error| Error::Unavailable(error.to_string()))
+        self.edge
+            .deps
+            .apis
+            .convert((&self.distribution.id, bytes), job)
+            .await
+            .map_err(|error| Error::Unavailable(error.to_string()))
     }
 
     async fn run_function(&self, name: &str, event: Bytes) -> Result<Bytes, String> {
@@ -102,7 +107,7 @@ impl Call<'_> {
         let stored = deps.gateway.tables.catalog().section::<Distributions>().function(name).cloned();
         let live = stored.as_ref().and_then(|stored| stored.live.as_ref());
         let live = live.ok_or_else(|| format!("{name} is not published"))?;
-        let (result, lines) = match deps.engine.run(&live.code, event).await {
+        let (result, lines) = match deps.engine.run(name, &live.code, event).await {
             Ok(output) => (Ok(output.result_json), output.logs),
             Err(RunError::Function { message, logs, .. }) => (Err(message), logs),
             Err(error) => (Err(error.to_string()), Vec::new()),

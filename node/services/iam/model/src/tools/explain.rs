@@ -44,13 +44,24 @@ pub struct Simulation<'a> {
     pub now_ms: u64,
 }
 
-/// The parts of a table that take part in a decision on the table, an index or a stream.
+/// The parts of a resource that take part in a decision. An index or a stream has the tags of its table.
 #[derive(Default)]
-pub struct TableState {
+pub struct ResourceState {
     /// The text of the resource-based policy.
     pub policy: Option<String>,
-    /// The table's tags.
+    /// The resource's tags.
     pub tags: BTreeMap<String, String>,
+}
+
+/// Calls `decide` with the condition keys that the node uses. An action that reaches all items of a table, such as
+/// GetRecords, has the keys of all items in place of any that the request gives.
+pub fn with_node_keys<T>(request: &Request<'_>, decide: impl FnOnce(&Request<'_>) -> T) -> T {
+    if actions::reaches_all_items(request.action) { for_all_items(request, decide) } else { decide(request) }
+}
+
+fn for_all_items<T>(request: &Request<'_>, decide: impl FnOnce(&Request<'_>) -> T) -> T {
+    let all = ItemAccess::all();
+    decide(&Request { context: &(all.without_table(request.action.name), request.context), ..*request })
 }
 
 /// Returns the principal, action and resource of an AccessDenied message, which may be part of a longer text.
@@ -87,15 +98,9 @@ fn decide(request: &Request<'_>, subject: &Subject, resource_policy: Option<&Nam
         let explanation = explain(request, &subject.permissions, named.map(|named| &*named.policy));
         Report::new(request, subject, named, &explanation)
     };
-    let report_for_all_items = |action: Action<'_>, resource: &str| {
-        let all = ItemAccess::all();
-        let context = (all.without_table(action.name), request.context);
-        report(&Request { action, resource, context: &context, ..*request })
-    };
-    if actions::reaches_all_items(request.action) {
-        return report_for_all_items(request.action, request.resource);
-    }
-    let own = report(request);
+    let report_for_all_items =
+        |action: Action<'_>, resource: &str| for_all_items(&Request { action, resource, ..*request }, report);
+    let own = with_node_keys(request, report);
     if !own.is_allowed {
         return own;
     }
@@ -109,7 +114,7 @@ fn decide(request: &Request<'_>, subject: &Subject, resource_policy: Option<&Nam
 
 impl Simulation<'_> {
     /// Decides the request. Unless the context says otherwise, it is made now, over TLS and from no known address.
-    pub fn run(&self, account: &Account, mut subject: Subject, table: TableState) -> Result<Report, String> {
+    pub fn run(&self, account: &Account, mut subject: Subject, table: ResourceState) -> Result<Report, String> {
         let (service, name) = self.action.split_once(':').unwrap_or(("dynamodb", self.action));
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err(format!("{} is not an action: name one, such as dynamodb:GetItem", self.action));

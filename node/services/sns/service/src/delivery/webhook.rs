@@ -134,6 +134,7 @@ impl Deliverer {
         let Some(wait) = policy.retry_policy().delay(attempt.failures).filter(|_| may_retry) else {
             if is_confirmation {
                 tracing::warn!(subscription = route.arn, reason, "cannot ask an endpoint to confirm its subscription");
+                targets.count(route, "discarded");
                 return Some(Action::Delete);
             }
             // The subscription may have gained a dead-letter queue, which the next attempt finds.

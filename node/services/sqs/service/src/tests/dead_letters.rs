@@ -238,12 +238,13 @@ fn redrive_can_be_started_and_cancelled_while_the_quota_refuses_clients() {
         let nodes = start_with(1, stator_messaging::Settings { quota_bytes: 100_000, ..Default::default() }).await;
         let api = nodes.services(1);
         create_pair(api, ("q", "dead"), 5).await;
-        api.send("dead", &"x".repeat(91_000)).await;
+        api.call("CreateQueue", "", json!({ "QueueName": "unread" })).await;
+        api.send("unread", &"x".repeat(91_000)).await;
         sleep(Duration::from_secs(2)).await;
         assert_eq!(api.try_call("SendMessage", "q", json!({ "MessageBody": "a" })).await.unwrap_err(), "OverLimit");
         let input = json!({ "SourceArn": arn("q"), "DestinationArn": arn("dead"), "MaxNumberOfMessagesPerSecond": 1 });
         let handle = api.call("StartMessageMoveTask", "", input).await;
-        api.wait_for_depth("dead", 3).await;
+        api.wait_for_depth("dead", 2).await;
         api.call("CancelMessageMoveTask", "", handle).await;
         wait_for_status(api, "q", "CANCELLED").await;
     });

@@ -59,6 +59,6 @@ fn section_keeps_its_encoding() {
     let activity = WorkflowChange::CreateActivity { name: "a".to_owned(), tags: Tags::new() };
     assert_eq!([create("m", "d", "r"), activity].map(|change| apply(catalog, change)), [Ok(Some(5)), Ok(Some(6))]);
     let machine = [&[1, b'm', 5, 1, b'm', 0, 5, 5, 5][..], &DefinitionText::new("d").hash(), &[1, b'd', 1, b'r']];
-    let rest = [0, 0, 0, 0, 0, 1, 1, b'a', 6, 1, b'a', 5, 0, 0, 6];
+    let rest = [0, 0, 0, 0, 0, 1, 1, b'a', 6, 1, b'a', 5, 0, 0, 0, 6];
     check_snapshot(catalog, 150, &[&[1, 1][..], &machine.concat(), &rest].concat());
 }

@@ -75,6 +75,10 @@ impl Deliveries {
         match decode(&stored.message.body)? {
             Notice::List { machine_id, machine_name, summary, version, expiry_ms } => {
                 listing::put(executions, machine_id, &summary, (version, expiry_ms), deadline()).await?;
+                // The search for executions beyond a shortened retention may have missed the new item.
+                if summary.stopped_ms.is_some_and(|at_ms| at_ms.saturating_add(executions.retention_ms) < expiry_ms) {
+                    runner::submit(executions, batch.entity, Command::Timer, deadline()).await?;
+                }
                 // The removal of a deleted state machine's executions may have missed the new item. An open execution
                 // might then wait for a year, so a catalog that lags must not decide.
                 if summary.status == Status::Running {

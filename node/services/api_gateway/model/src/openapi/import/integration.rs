@@ -11,6 +11,32 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
+/// The members of an integration, as in "x-amazon-apigateway-integration object" of AWS's developer guide. Those of the
+/// other kind of API are ignored, because one document may serve both.
+const MEMBERS: &[&str] = &[
+    "cacheKeyParameters",
+    "cacheNamespace",
+    "connectionId",
+    "connectionType",
+    "contentHandling",
+    "credentials",
+    "description",
+    "httpMethod",
+    "integrationSubtype",
+    "integrationTarget",
+    "passthroughBehavior",
+    "payloadFormatVersion",
+    "requestParameters",
+    "requestTemplates",
+    "responseParameters",
+    "responseTransferMode",
+    "responses",
+    "timeoutInMillis",
+    "tlsConfig",
+    "type",
+    "uri",
+];
+
 pub fn read(node: Node<'_>, api_kind: ApiKind) -> Result<Integration> {
     check_supported(node)?;
     let kind = node.get("type")?.one_of(INTEGRATION_TYPES)?;
@@ -62,12 +88,13 @@ fn check_supported(node: Node<'_>) -> Result<()> {
     if node.get("tlsConfig")?.members()?.any(|setting| *setting.value != false) {
         return Err(ControlError::unsupported("the tlsConfig of integrations"));
     }
-    Ok(())
+    node.check_members(MEMBERS)
 }
 
 fn read_responses(by_pattern: Node<'_>) -> Result<BTreeMap<String, IntegrationResponse>> {
     let mut by_status = BTreeMap::new();
     for node in by_pattern.members()? {
+        node.check_members(&["contentHandling", "responseParameters", "responseTemplates", "statusCode"])?;
         let status = node.get("statusCode")?.required_text()?;
         let response = IntegrationResponse {
             template_selection: None,

@@ -200,7 +200,8 @@ impl<'a> Importer<'a> {
         Ok(media_types.into_iter().map(|media_type| (media_type, name.clone())).collect())
     }
 
-    /// Returns the model that `schema` refers to. An inline schema becomes a new model.
+    /// Returns the model that `schema` refers to. An inline schema becomes a model that is named after its content,
+    /// so that a repeated merge adds none.
     fn model_name(&mut self, schema: Node<'a>) -> Result<Option<String>> {
         if !schema.is_present() {
             return Ok(None);
@@ -209,7 +210,7 @@ impl<'a> Importer<'a> {
         if let Some(name) = name.filter(|name| self.api.definition.models.contains_key(*name)) {
             return Ok(Some(name.into()));
         }
-        let name = format!("MODEL{}", (self.new_id)());
+        let name = format!("MODEL{:016x}", stator_aws::arn::hashed_uuid(&schema.value.to_string()).0 as u64);
         self.add_model(&name, schema)?;
         Ok(Some(name))
     }

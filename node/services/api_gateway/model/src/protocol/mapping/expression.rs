@@ -176,6 +176,11 @@ impl Expression {
         Ok(self.sources.iter().map(|source| source.values(message)).collect::<Result<Vec<_>, _>>()?.concat())
     }
 
+    /// Returns whether a `$context` variable of the expression has no value for this request.
+    pub fn lacks_context_value(&self, context: &Context<'_>) -> bool {
+        self.sources.iter().any(|source| matches!(source, Source::Context(name) if context.variable(name).is_none()))
+    }
+
     /// Returns no value if the only variable is missing, and several only for `multivalue` variables.
     pub fn values(&self, message: Message<'_>) -> Result<Vec<String>, GatewayError> {
         if self.repeated == Repeated::Separate {

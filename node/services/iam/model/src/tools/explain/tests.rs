@@ -39,7 +39,7 @@ fn account() -> Account {
     account
 }
 
-fn run(action: &str, resource: &str, context: &[(&str, &str)], table: TableState) -> Result<Report, String> {
+fn run(action: &str, resource: &str, context: &[(&str, &str)], table: ResourceState) -> Result<Report, String> {
     let context: Vec<_> = context.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
     let account = account();
     let subject = account.subject(&"user/ADA".parse()?)?.expect("the user exists");
@@ -48,7 +48,7 @@ fn run(action: &str, resource: &str, context: &[(&str, &str)], table: TableState
 
 #[test]
 fn allowed_request_quotes_the_statement_and_warns_about_for_all_values() {
-    let Report { is_allowed, text } = run("Scan", TABLE, &[], TableState::default()).unwrap();
+    let Report { is_allowed, text } = run("Scan", TABLE, &[], ResourceState::default()).unwrap();
     assert!(is_allowed && text.starts_with("Allowed: arn:aws:iam::1:user/team/ada may perform dynamodb:Scan"));
     let statement = OWN_ITEMS.replace("\n    ", " ");
     assert!(
@@ -65,7 +65,7 @@ fn implicit_denial_names_the_layer_without_an_allow() {
         ("PutItem", TABLE, "ada", "No permissions boundary allows it. Policies checked: arn:aws:iam::1:policy/reads"),
         ("sts:AssumeRole", "arn:aws:iam::1:role/ada", "ada", "No trust policy allows it"),
     ] {
-        let report = run(action, resource, &[("dynamodb:LeadingKeys", key)], TableState::default()).unwrap();
+        let report = run(action, resource, &[("dynamodb:LeadingKeys", key)], ResourceState::default()).unwrap();
         assert!(!report.is_allowed && report.text.contains(expected), "{}", report.text);
     }
 }
@@ -75,7 +75,7 @@ fn resource_policy_denies_by_the_tables_tag() {
     let deny = r#"{"Effect": "Deny", "Principal": "*", "Action": "dynamodb:*", "Resource": "*",
         "Condition": {"StringEquals": {"aws:ResourceTag/stage": "live"}}}"#;
     for (stage, is_allowed) in [("live", false), ("test", true)] {
-        let table = TableState { policy: Some(policy(deny)), tags: [("stage".into(), stage.into())].into() };
+        let table = ResourceState { policy: Some(policy(deny)), tags: [("stage".into(), stage.into())].into() };
         let report = run("GetItem", TABLE, &[], table).unwrap();
         assert_eq!(report.is_allowed, is_allowed);
         assert_eq!(report.text.contains(&format!("denied by:\n  resource policy {TABLE}, statement 1:")), !is_allowed);
@@ -85,9 +85,9 @@ fn resource_policy_denies_by_the_tables_tag() {
 #[test]
 fn ambiguous_names_wildcard_actions_and_derived_keys_are_rejected() {
     assert!(account().subject(&"ada".parse().unwrap()).is_err());
-    assert!(run("dynamodb:*", TABLE, &[], TableState::default()).is_err());
+    assert!(run("dynamodb:*", TABLE, &[], ResourceState::default()).is_err());
     for key in ["aws:UserName", "aws:CurrentTime"] {
-        assert!(run("GetItem", TABLE, &[(key, "bob")], TableState::default()).is_err(), "{key}");
+        assert!(run("GetItem", TABLE, &[(key, "bob")], ResourceState::default()).is_err(), "{key}");
     }
 }
 
@@ -127,7 +127,7 @@ fn run_with(statements: &str, action: &str) -> Report {
     subject.permissions.boundary = None;
     let context = [("dynamodb:LeadingKeys".to_owned(), "ada".to_owned())];
     let simulation = Simulation { action, resource: TABLE, context: &context, region: "r", now_ms: 0 };
-    simulation.run(&account, subject, TableState::default()).unwrap()
+    simulation.run(&account, subject, ResourceState::default()).unwrap()
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn tags_whose_keys_differ_only_in_case_satisfy_a_deny_unless_their_values_agree(
         "Condition": {"StringEquals": {"aws:ResourceTag/stage": "live"}}}"#;
     for (other, is_allowed) in [("test", true), ("demo", false)] {
         let tags = [("stage".into(), "test".into()), ("Stage".into(), other.into())].into();
-        let report = run("GetItem", TABLE, &[], TableState { policy: Some(policy(deny)), tags }).unwrap();
+        let report = run("GetItem", TABLE, &[], ResourceState { policy: Some(policy(deny)), tags }).unwrap();
         assert_eq!(report.is_allowed, is_allowed, "{}", report.text);
     }
 }

@@ -182,7 +182,7 @@ fn status_events_are_sent_in_order_and_only_while_a_rule_can_match() {
                 detail["status"],
                 detail["input"].is_string(),
                 detail["output"].is_string(),
-                envelope.lineage
+                envelope.lineage.length()
             ])
         };
         let events = Vec::from_iter(cluster.world.events.lock().iter().map(summarize));

@@ -39,9 +39,8 @@ fn function_call_uses_the_lowest_recursion_depth_among_the_records_of_its_batch(
         ..record(sequence, sequence, "INSERT", 100_000)
     };
     fixture.batches.add_records(vec![with_visits(1, 15), with_visits(2, 2), with_visits(3, 7)], false, &fixture.now);
-    assert!(
-        matches!(fixture.batches.poll(&fixture.now)[..], [Action::Call { records: 3, lineage, .. }] if lineage.length() == 2)
-    );
+    let actions = fixture.batches.poll(&fixture.now);
+    assert!(matches!(actions[..], [Action::Call { records: 3, lineage, .. }] if lineage.length() == 2));
 }
 
 #[test]
