@@ -246,6 +246,27 @@ def test_cached_policy_is_evaluated_for_each_route_until_it_is_flushed(web_funct
     assert context_of(api.get("/pets/1", headers=headers))["invocation"] != first
 
 
+def test_stage_throttle_limits_invocations_of_the_authorizer_and_spares_cached_callers(web_function, authorizer):
+    api, valid = rest_api(web_function, authorizer), granting(allow(INVOKE))
+    api.update_stage({"/*/*/throttling/rateLimit": "0.001", "/*/*/throttling/burstLimit": "2"})
+    assert api.get("/admin", headers=valid).status == 200
+    assert [api.get("/admin", headers=token("Unauthorized")).status for _ in range(3)] == [401, 429, 429]
+    assert api.get("/admin", headers=valid).status == 200
+
+
+def test_export_has_only_the_requested_kinds_of_extension(web_function, authorizer):
+    api = rest_api(web_function, authorizer)
+
+    def exported(kinds):
+        reply = api.call("get_export", stageName="live", exportType="oas30", parameters={"extensions": kinds})
+        text = reply["body"].read().decode()
+        return authorizer.uri in text, web_function.uri in text
+
+    assert exported("authorizers") == (True, False)
+    assert exported("integrations") == (False, True)
+    assert exported("integrations,authorizers") == exported("apigateway") == (True, True)
+
+
 @pytest.mark.parametrize("create", [rest_api, http_api])
 def test_other_spelling_of_a_denied_path_does_not_reach_its_route(web_function, authorizer, create):
     api = create(web_function, authorizer)

@@ -1,6 +1,9 @@
 """Requests to distributions: behaviors, forwarding, and the hooks of CloudFront Functions and Lambda@Edge."""
 
+import contextlib
+import select
 import signal
+import socket
 import urllib.parse
 from types import SimpleNamespace
 
@@ -164,6 +167,22 @@ def test_failing_cloudfront_function_ends_the_request_and_is_logged(web_node, se
     assert b"secret" not in failed.body
     assert "secret" in log_lines(web_node, site.log_group, failed.headers["x-amz-cf-id"])[0]
     assert log_lines(web_node, f"/aws/cloudfront/function/{name}", "hello")
+
+
+def test_cloudfront_function_answers_while_events_of_a_looping_function_wait(web_node, server):
+    looping = Distribution(web_node, server.url, **javascript(web_node, "while (true);"))
+    healthy = Distribution(web_node, server.url, **javascript(web_node, "return {statusCode: 204};"))
+    assert healthy.get().status == 204
+    request = f"GET / HTTP/1.1\r\nHost: {urllib.parse.urlsplit(looping.url).netloc}\r\n\r\n".encode()
+    address, answered = tuple(web_node.nodes[0].web.split(":")), select.poll()
+    with contextlib.ExitStack() as stack:
+        viewers = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(100)]
+        for viewer in viewers:
+            viewer.sendall(request)
+            answered.register(viewer, select.POLLIN)
+        clusters.wait_until(lambda: answered.poll(0), description="the first run of the looping function")
+        assert healthy.get().status == 204
+        assert len(answered.poll(0)) < len(viewers) / 2
 
 
 def test_no_spelling_of_a_path_avoids_its_function(web_node, server):

@@ -1,6 +1,7 @@
 """HTTP APIs: routes, events, responses, stages, CORS, HTTP proxies, throttling and access logs."""
 
 import base64
+import http.client
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -174,6 +175,22 @@ def test_http_proxy_forwards_the_request_with_its_mappings(api, upstream):
     assert [received.get_all(name) for name in headers] == [["1"], [api.id], None, None]
 
 
+def test_remove_mapping_with_an_empty_value_holds_after_creation_and_updates(api, upstream):
+    api.route("GET /", upstream.url, {"RequestParameters": {"remove:header.x-a": "", "remove:header.x-b": "''"}})
+    (integration,) = api.call("get_integrations")["Items"]
+
+    def forwarded(**update):
+        if update:
+            api.call("update_integration", IntegrationId=integration["IntegrationId"], **update)
+        assert api.get(headers={"x-a": "1", "x-b": "1"}).status == 200
+        return [name for name in ("x-a", "x-b") if name in upstream.requests[-1][2]]
+
+    assert forwarded() == []
+    assert forwarded(Description="changed") == []
+    # An empty value still deletes a mapping that has another value, which is how Terraform deletes one.
+    assert forwarded(RequestParameters={"remove:header.x-a": "", "remove:header.x-b": ""}) == ["x-b"]
+
+
 def test_http_proxy_streams_the_response_and_does_not_follow_redirects(web_node, api, upstream):
     api.route("$default", upstream.url)
     assert api.get("/moved").status == 302 and len(upstream.requests) == 1
@@ -181,6 +198,12 @@ def test_http_proxy_streams_the_response_and_does_not_follow_redirects(web_node,
         assert response.read(4) == b"one,"
         upstream.release.set()
         assert response.read() == b"two"
+
+
+def test_http_proxy_ends_a_response_at_its_timeout_although_bytes_keep_arriving(web_node, api, upstream):
+    api.route("$default", upstream.url, {"TimeoutInMillis": 2000})
+    with stream(web_node.nodes[0], f"{api.url}/slow") as response, pytest.raises(http.client.IncompleteRead):
+        response.read()
 
 
 def test_http_proxy_reaches_neither_an_unlisted_host_nor_the_nodes_own_port(web_node, api):

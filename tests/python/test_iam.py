@@ -351,6 +351,15 @@ def test_simulation_reports_decisions_statements_and_missing_keys(three_nodes, i
     assert results[1]["PermissionsBoundaryDecisionDetail"] == {"AllowedByPermissionsBoundary": False}
 
 
+def test_simulation_denies_an_action_on_all_items_under_a_leading_keys_condition(iam):
+    own_items = policy(allow("dynamodb:*", **{"ForAllValues:StringEquals": {"dynamodb:LeadingKeys": "ada"}}))
+    key = {"ContextKeyName": "dynamodb:LeadingKeys", "ContextKeyValues": ["ada"], "ContextKeyType": "stringList"}
+    request = {"PolicyInputList": [own_items], "ActionNames": ["dynamodb:GetItem", "dynamodb:GetRecords"]}
+    for entries in ([key], []):
+        results = iam.simulate_custom_policy(**request, ContextEntries=entries)["EvaluationResults"]
+        assert [result["EvalDecision"] for result in results] == ["allowed", "implicitDeny"]
+
+
 def test_simulation_refuses_too_much_input_and_too_much_work(iam):
     def message(policies, actions=1, **more):
         names = [f"dynamodb:Action{number}" for number in range(actions)]

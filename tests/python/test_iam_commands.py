@@ -11,6 +11,7 @@ from iam import allow, create_role, create_user, denied, deny, iam_client, polic
 from test_status import remote, stator
 from test_sts_sessions import assume, signed_with
 from test_triggers import STREAM, create_table
+from web import ACCOUNT, Function, RestApi, connect
 
 ALLOWED, DENIED = 0, 3
 KEY = {"pk": {"S": "ada"}}
@@ -85,6 +86,60 @@ def test_explain_includes_groups_boundary_resource_policy_and_tags(audited):
     assert f"Explicitly denied by:\n  resource policy {arn}, statement 1" in explain(
         audited, raised.value, status=DENIED
     )
+
+
+def create_queue(cluster, arn, document):
+    attributes = {"Policy": document} if document else {}
+    connect("sqs", cluster).create_queue(QueueName=arn.split(":")[-1], Attributes=attributes, tags={"stage": "live"})
+
+
+def create_topic(cluster, arn, document):
+    attributes, tags = {"Policy": document} if document else {}, [{"Key": "stage", "Value": "live"}]
+    connect("sns", cluster).create_topic(Name=arn.split(":")[-1], Attributes=attributes, Tags=tags)
+
+
+def create_stream(cluster, arn, document):
+    kinesis = connect("kinesis", cluster)
+    kinesis.create_stream(StreamName=arn.split("/")[-1], ShardCount=1, Tags={"stage": "live"})
+    kinesis.get_waiter("stream_exists").wait(StreamARN=arn, WaiterConfig={"Delay": 1, "MaxAttempts": 60})
+    if document:
+        kinesis.put_resource_policy(ResourceARN=arn, Policy=document)
+
+
+@pytest.mark.parametrize(
+    ("action", "prefix", "create"),
+    [
+        ("sqs:SendMessage", "", create_queue),
+        ("sns:Publish", "", create_topic),
+        ("kinesis:PutRecord", "stream/", create_stream),
+    ],
+)
+def test_explain_includes_the_policy_and_tags_of_a_queue_topic_or_stream(audited, action, prefix, create):
+    user = create_user(audited, allow(action, StringEquals={"aws:ResourceTag/stage": "live"}))
+    start = f"arn:aws:{action.split(':')[0]}:{audited.region}:{ACCOUNT}:{prefix}"
+    denying, plain = start + unique("denying"), start + unique("plain")
+    create(audited, denying, policy(deny(action, denying) | {"Principal": {"AWS": user.arn}}))
+    create(audited, plain, None)
+    text = explain(audited, user.name, action, denying, status=DENIED)
+    assert f"Explicitly denied by:\n  resource policy {denying}" in text
+    explain(audited, user.name, action, plain, status=ALLOWED)
+
+
+def test_explain_includes_the_policy_and_tags_of_a_function(audited):
+    action, function = "lambda:InvokeFunction", Function(audited, is_permitted=False, Tags={"stage": "live"})
+    named, by_tag = create_user(audited), allow(action, StringEquals={"aws:ResourceTag/stage": "live"})
+    explain(audited, named.name, action, function.arn, status=DENIED)
+    function.permit(named.arn)
+    assert f"resource policy {function.arn}" in explain(audited, named.name, action, function.arn, status=ALLOWED)
+    explain(audited, create_user(audited, by_tag).name, action, function.arn, status=ALLOWED)
+
+
+def test_explain_fails_for_an_api_with_a_resource_policy(audited):
+    action = "execute-api:Invoke"
+    user, closed = create_user(audited, allow(action)), policy(deny(action) | {"Principal": "*"})
+    explain(audited, user.name, action, f"{RestApi(audited).arn}/live/GET/", status=ALLOWED)
+    text = explain(audited, user.name, action, f"{RestApi(audited, policy=closed).arn}/live/GET/", status=1)
+    assert "has a resource policy" in text
 
 
 def test_explain_handles_roles_trust_policies_and_missing_names(audited):

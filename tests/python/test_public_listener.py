@@ -1,5 +1,6 @@
-"""The public listener's threads, its failures in `stator status`, and its URLs in `stator apis`."""
+"""The public listener's threads and connections, its failures in `stator status`, and its URLs in `stator apis`."""
 
+import contextlib
 import os
 import re
 import subprocess
@@ -12,7 +13,7 @@ from oidc import Issuer, Key
 from test_api_authorizers import jwt_api
 from test_edge_functions import Distribution
 from test_javascript_runtime import read
-from web import Function, HttpApi
+from web import Function, HttpApi, Upstream, stream
 
 NICE = "import os\ndef handle(event, context): return {'statusCode': 200, 'body': str(os.nice(0))}"
 
@@ -40,6 +41,22 @@ def test_only_the_public_threads_have_a_low_priority_after_a_route_starts_a_func
     expected = {("stator", own), ("stator-web", min(own + 5, 19))}
     # A new thread has the name and the priority of its parent until it has set its own.
     clusters.wait_until(lambda: priorities(cluster.nodes[0]) == expected, description=f"the priorities {expected}")
+
+
+def test_stalled_backend_gets_half_of_the_connections_and_another_api_answers(tmp_path, request):
+    flags = ["--web-upstream-hosts", "127.0.0.1", "--web-connections-max", "8"]
+    cluster = clusters.with_web(clusters.started_nodes(tmp_path, 1, *flags))
+    request.addfinalizer(cluster.kill)
+    clusters.start(cluster)
+    with Upstream() as stalled, Upstream() as healthy, contextlib.ExitStack() as stack:
+        api, other = HttpApi(cluster), HttpApi(cluster)
+        api.route("$default", stalled.url)
+        other.route("$default", healthy.url)
+        responses = [stack.enter_context(stream(cluster.nodes[0], f"{api.url}/parts")) for _ in range(8)]
+        assert other.get().status == 200
+        assert [response.status for response in responses] == [200] * 4 + [503] * 4
+        stalled.release.set()
+        assert [response.read() for response in responses[:4]] == [b"one,two"] * 4
 
 
 def test_status_notes_server_errors_and_failed_key_fetches_but_stays_healthy(cluster, oidc_server):

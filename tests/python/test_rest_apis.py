@@ -141,6 +141,35 @@ def test_imported_api_can_be_exported_and_overwritten(web_node, web_function, ki
     assert (api.deploy().get("/toys").status, api.get("/pets/7").error()) == (200, NO_ROUTE)
 
 
+def openapi(integration=None, operation=None, extensions=None):
+    """Returns a document with the mock method `POST /`. The arguments extend its integration, itself and the root."""
+    method = {"x-amazon-apigateway-integration": {"type": "mock"} | (integration or {})} | (operation or {})
+    root = {"openapi": "3.0.1", "info": {"title": "pets", "version": "1"}, "paths": {"/": {"post": method}}}
+    return json.dumps(root | (extensions or {}))
+
+
+def test_import_refuses_unknown_members_of_integrations_and_responses_by_name(web_node):
+    responses = "x-amazon-apigateway-gateway-responses"
+    documents = {
+        "requestTemplate": openapi({"requestTemplate": {}}),
+        "responseTemplate": openapi({"responses": {"default": {"statusCode": "200", "responseTemplate": {}}}}),
+        "DEFAULT_3XX": openapi(extensions={responses: {"DEFAULT_3XX": {"statusCode": "400"}}}),
+        "status": openapi(extensions={responses: {"DEFAULT_4XX": {"status": "400"}}}),
+    }
+    for name, document in documents.items():
+        with refused("BadRequestException", name):
+            RestApi(web_node, document)
+
+
+def test_repeated_merge_of_an_inline_schema_adds_no_model(web_node):
+    document = openapi(operation={"requestBody": {"content": {"application/json": {"schema": {"type": "array"}}}}})
+    api = RestApi(web_node, document)
+    imported = [model["name"] for model in api.call("get_models")["items"]]
+    api.call("put_rest_api", mode="merge", body=document)
+    assert [model["name"] for model in api.call("get_models")["items"]] == imported
+    assert api.call("get_method", **api.method("POST /"))["requestModels"]["application/json"] in imported
+
+
 def test_mock_method_answers_a_cors_preflight(api):
     api.mock("OPTIONS /pets", headers={"Access-Control-Allow-Origin": "'*'"}).deploy()
     assert api.request("OPTIONS", "/pets").headers["Access-Control-Allow-Origin"] == "*"
@@ -237,6 +266,16 @@ def test_cache_key_parameters_that_are_not_utf_8_share_no_response(api, web_func
     enable_cache(api)
     assert invocation(api.get("/?user=M%FCller")) != invocation(api.get("/?user=M%F6ller"))
     assert len({invocation(api.get(headers={"x-user": name})) for name in ("M\xfcller", "M\xf6ller")}) == 2
+
+
+@pytest.mark.parametrize(
+    ("variable", "is_cached"), [("identity.sourceIp", True), ("identity.apiKey", False), ("misspelled", False)]
+)
+def test_response_is_cached_only_if_the_context_variable_in_its_key_has_a_value(api, web_function, variable, is_cached):
+    name = "integration.request.header.x-caller"
+    mapped = {"cacheKeyParameters": [name], "requestParameters": {name: f"context.{variable}"}}
+    enable_cache(api.route("GET /", web_function, mapped))
+    assert (invocation(api.get(headers={"x-api-key": "unchecked"})) == invocation(api.get())) == is_cached
 
 
 def test_cache_key_parameter_without_a_mapping_is_refused(api, web_function):

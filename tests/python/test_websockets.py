@@ -34,6 +34,7 @@ def handle(event, _):
     return {"statusCode": int(query.get("status", 200)), "headers": headers, "body": json.dumps(event)}
 """
 MOCK = {"IntegrationType": "MOCK", "RequestTemplates": {"$default": '{"statusCode": 200}'}}
+LARGE_REPLY = "r" * 100_000
 
 
 def create_api(cluster):
@@ -198,6 +199,36 @@ def test_post_to_a_client_that_never_reads_is_refused_within_bounded_memory(api,
         assert any(post(api, connection, b"x" * 100_000) == 429 for _ in range(200))
         assert 0 < web_node.metric("stator_web_body_bytes") < 2 << 20
     wait_until(lambda: web_node.metric("stator_web_body_bytes") == 0)
+
+
+@contextlib.contextmanager
+def client_with_a_full_queue(api, replies):
+    """Yields a client that has asked for `replies` large replies, and has read none of them."""
+    response = {"IntegrationResponseKey": "/200/", "ResponseTemplates": {"$default": LARGE_REPLY}}
+    api.call("create_integration_response", IntegrationId=api.route("large", None, MOCK, responds=True), **response)
+    with api.open(max_queue=1, close_timeout=0) as client:
+        # Without a fixed size, the kernel's buffer could grow to hold all replies.
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
+        connection = ask(client, "id")
+        for _ in range(replies):
+            client.send('{"action": "large"}')
+        wait_until(lambda: post(api, connection, b"p" * len(LARGE_REPLY)) == 429, description="a full queue")
+        yield client
+
+
+def test_replies_that_find_the_queue_full_arrive_once_the_client_reads(api):
+    with client_with_a_full_queue(api, 200) as client:
+        for _ in range(200):
+            while client.recv(30) != LARGE_REPLY:
+                pass
+
+
+def test_reply_whose_client_leaves_while_the_queue_is_full_is_logged_with_503(api, web_node):
+    (group, arn), line = create_log_group(web_node), "$context.routeKey $context.status $context.requestId"
+    api.call("update_stage", StageName="live", AccessLogSettings={"DestinationArn": arn, "Format": line})
+    with client_with_a_full_queue(api, 200):
+        pass
+    log_lines(web_node, group, "large 503")
 
 
 def test_status_notes_apis_only_on_a_node_without_a_listener(api, tmp_path, stack):

@@ -352,7 +352,7 @@ class Upstream:
     """An HTTP server that records its requests as (method, target, headers, body), and answers with the same body.
 
     `/moved` redirects. `/parts` sends `one,` at once, and `two` when `release` is set. `/static` does not read the
-    body, like Python's own file server.
+    body, like Python's own file server. `/slow` sends ten bytes a second for 30 s.
     """
 
     def __init__(self, host="127.0.0.1"):
@@ -366,8 +366,14 @@ class Upstream:
                 requests.append((self.command, self.path, self.headers, body))
                 self.send_response(302 if self.path == "/moved" else 200)
                 self.send_header("Location", "/elsewhere")
-                self.send_header("Content-Length", len(b"one,two" if self.path == "/parts" else body))
+                self.send_header("Content-Length", {"/parts": len(b"one,two"), "/slow": 300}.get(self.path, len(body)))
                 self.end_headers()
+                if self.path == "/slow":
+                    with contextlib.suppress(ConnectionError):
+                        for _ in range(300):
+                            self.wfile.write(b".")
+                            release.wait(0.1)
+                    return
                 if self.path == "/parts":
                     self.wfile.write(b"one,")
                     release.wait(60)
