@@ -1,0 +1,667 @@
+"""The caller's permissions for each row of the table in docs/services/iam-connections.md."""
+
+import functools
+import json
+import re
+import zipfile
+from pathlib import Path
+
+import boto3
+import pytest
+from botocore import xform_name
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+import cluster as clusters
+from cluster import wait_until
+from iam import allow, create_role, create_user, deny, iam_client, policy, trust_policy, unique
+from pebble import self_signed
+from region import Region
+from test_cloudfront_api import config, create_function, items
+from test_iam_indirect import STREAM, Queue, kinesis_source, new_table
+from web import ACCOUNT, Function, HttpApi, RestApi, connect, create_log_group, edge_function, replacements
+
+PAGE = Path(__file__).parents[2] / "docs/services/iam-connections.md"
+HOME, AWAY = "us-east-1", "eu-west-1"
+# The sets of DynamoDB actions that the page defines below its table.
+READS = "GetItem BatchGetItem Query Scan PartiQLSelect"
+ITEM_ACTIONS = "GetItem Query Scan PutItem UpdateItem DeleteItem BatchWriteItem"
+IAM_PREFIXES = {"apigatewayv2": "apigateway", "stepfunctions": "states"}
+ROWS = {}
+
+
+def on(resource, service, names):
+    """Returns an (action, resource) pair for each word of `names`."""
+    return [(f"{service}:{name}", resource) for name in names.split()]
+
+
+def pass_role(role):
+    return on(role, "iam", "PassRole")
+
+
+def arn(service, name, region=HOME):
+    return f"arn:aws:{service}:{region}:{ACCOUNT}:{name}"
+
+
+def actions_in(cell):
+    sets = [names for term, names in [("The reads", READS), ("The item actions", ITEM_ACTIONS)] if term in cell]
+    return {*re.findall(r"`(\w+:\w+)`", cell), *(f"dynamodb:{name}" for names in sets for name in names.split())}
+
+
+def documented_rows(text):
+    """Returns each connection with a set of (operation, actions that need an Allow, actions that a Deny refuses)."""
+    rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in text.splitlines() if line.startswith("| ")]
+    return [
+        (name, {(one, frozenset(actions_in(needs)), frozenset(actions_in(refused))) for one in operations.split(", ")})
+        for name, operations, needs, refused, _ in rows[1:]
+    ]
+
+
+def not_authorized(action):
+    """Expects a denial of `action`. The error's code differs between services, but its message does not."""
+    return pytest.raises(ClientError, match=f"not authorized to perform: {action} ")
+
+
+class Caller:
+    """A user whose policy is replaced before each request. `checked` has the format of `documented_rows`."""
+
+    def __init__(self, cluster):
+        self.user, self.iam, self.checked = create_user(cluster), iam_client(cluster), set()
+        settings = cluster._settings(0, 1, 60, vars(self.user))
+        # botocore would send TestState to the host `sync-127.0.0.1`.
+        settings["config"] = settings["config"].merge(Config(inject_host_prefix=False))
+        self.client = functools.cache(functools.partial(boto3.client, **settings))
+
+    def set_policy(self, allowed, *statements):
+        # One statement for each resource keeps the policy within the size limit.
+        resources = {resource for _, resource in allowed}
+        allows = [allow([action for action, other in allowed if other == one], one) for one in resources]
+        self.iam.put_user_policy(UserName=self.user.name, PolicyName="a", PolicyDocument=policy(*allows, *statements))
+
+    def check(self, service, operation, resource, arguments, needs=(), refused_by=(), action=None, unlisted=()):
+        """Asserts that a request has exactly these checks, and returns the response to the one that is allowed.
+
+        The operation's own action is on `resource`, and is named `action` if that differs from the operation.
+        `unlisted` are needed pairs that belong to another row.
+        """
+        send = functools.partial(getattr(self.client(service), xform_name(operation)), **arguments)
+        allowed = [*on(resource, IAM_PREFIXES.get(service, service), action or operation), *needs, *unlisted]
+        for pair in [*allowed, *refused_by]:
+            self.set_policy(allowed, deny(*pair))
+            with not_authorized(pair[0]):
+                send()
+        for pair in needs:
+            self.set_policy([other for other in allowed if other != pair])
+            with not_authorized(pair[0]):
+                send()
+        # Deny all other actions, so that a check that the page lacks fails the test.
+        listed = sorted({name for name, _ in [*allowed, *refused_by]})
+        self.set_policy(allowed, {"Effect": "Deny", "NotAction": listed, "Resource": "*"})
+        self.checked.add((operation, *(frozenset(name for name, _ in pairs) for pairs in (needs, refused_by))))
+        return send()
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """A node that is linked with a second region. `role` may do everything, and every service may assume it."""
+    buckets = tmp_path_factory.mktemp("buckets")
+    home = Region(tmp_path_factory.mktemp(HOME), HOME, "--buckets", str(buckets))
+    away = Region(tmp_path_factory.mktemp(AWAY), AWAY)
+    try:
+        cluster = clusters.start(clusters.with_web(clusters.accelerated(home.cluster)))
+        clusters.start(away.cluster)
+        away.link(home)
+        home.wait_for_links(eu_west_1=True)
+        cluster.buckets, cluster.role = buckets, new_role(cluster)
+        yield cluster
+    finally:
+        home.cluster.kill()
+        away.cluster.kill()
+
+
+@pytest.fixture(scope="module")
+def caller(node):
+    return Caller(node)
+
+
+def row(name):
+    """Registers a function that makes the row's connection with each of its operations, through `Caller.check`."""
+    return lambda function: ROWS.setdefault(name, function)
+
+
+def new_role(node):
+    services = [f"{name}.amazonaws.com" for name in "lambda events scheduler firehose states apigateway".split()]
+    return create_role(node, allow("*"), trust=trust_policy(Service=services))
+
+
+def new_function(node):
+    return Function(node, Role=node.role)
+
+
+def new_bucket(node):
+    """Returns the name and the ARN of a bucket that has the object `code.zip`."""
+    name = unique("bucket")
+    (node.buckets / name).mkdir()
+    with zipfile.ZipFile(node.buckets / name / "code.zip", "w") as archive:
+        archive.writestr("app.py", "")
+    return name, f"arn:aws:s3:::{name}"
+
+
+def new_kinesis_stream(node):
+    return kinesis_source(node)[0]["EventSourceArn"]
+
+
+def new_topic(node):
+    return connect("sns", node).create_topic(Name=unique("topic"))["TopicArn"]
+
+
+def check_mapping(node, check, source, reads, **settings):
+    function = new_function(node)
+    refused_by = reads + on(function.arn, "lambda", "InvokeFunction")
+    request = {"FunctionName": function.name, "EventSourceArn": source, "Enabled": False, **settings}
+    created = check("lambda", "CreateEventSourceMapping", "*", request, refused_by=refused_by)
+    change = {"UUID": created["UUID"], "BatchSize": 5}
+    check("lambda", "UpdateEventSourceMapping", created["EventSourceMappingArn"], change, refused_by=refused_by)
+
+
+@row("Table's stream to function")
+def map_table_stream(node, check):
+    stream = new_table(node, **STREAM)["LatestStreamArn"]
+    reads = on(stream, "dynamodb", "GetRecords GetShardIterator")
+    check_mapping(node, check, stream, reads, StartingPosition="LATEST")
+
+
+@row("Queue to function")
+def map_queue(node, check):
+    queue = Queue(node).arn
+    check_mapping(node, check, queue, on(queue, "sqs", "ReceiveMessage DeleteMessage"))
+
+
+@row("Kinesis stream to function")
+def map_kinesis_stream(node, check):
+    stream = new_kinesis_stream(node)
+    check_mapping(node, check, stream, on(stream, "kinesis", "GetRecords GetShardIterator"), StartingPosition="LATEST")
+
+
+@row("Kinesis consumer to function")
+def map_kinesis_consumer(node, check):
+    stream = new_kinesis_stream(node)
+    registered = connect("kinesis", node).register_stream_consumer(StreamARN=stream, ConsumerName="reader")
+    consumer = registered["Consumer"]["ConsumerARN"]
+    reads = on(stream, "kinesis", "GetRecords GetShardIterator") + on(consumer, "kinesis", "SubscribeToShard")
+    check_mapping(node, check, consumer, reads, StartingPosition="LATEST")
+
+
+def zipped_code(node):
+    return {"ZipFile": (node.buckets / new_bucket(node)[0] / "code.zip").read_bytes()}
+
+
+def check_new_function(node, check, settings, needs=(), **checks):
+    name = unique("function")
+    request = {"FunctionName": name, "Runtime": "python3.12", "Handler": "app.handle", "Role": node.role}
+    request |= {"Code": zipped_code(node)} | settings
+    function, unlisted = arn("lambda", f"function:{name}"), [] if "Role" in settings else pass_role(node.role)
+    return check("lambda", "CreateFunction", function, request, needs, **checks, unlisted=unlisted)
+
+
+def check_function_settings(node, check, settings, **checks):
+    check_new_function(node, check, settings, **checks)
+    function = new_function(node)
+    check("lambda", "UpdateFunctionConfiguration", function.arn, {"FunctionName": function.name, **settings}, **checks)
+
+
+@row("Role to function")
+def set_function_role(node, check):
+    role = new_role(node)
+    check_function_settings(node, check, {"Role": role}, needs=pass_role(role))
+
+
+@row("Layer to function")
+def add_layer(node, check):
+    published = connect("lambda", node).publish_layer_version(LayerName=unique("layer"), Content=zipped_code(node))
+    layer = published["LayerVersionArn"]
+    check_function_settings(node, check, {"Layers": [layer]}, needs=on(layer, "lambda", "GetLayerVersion"))
+
+
+@row("Object to code")
+def read_code(node, check):
+    (bucket, bucket_arn), layer = new_bucket(node), unique("layer")
+    code, needs = {"S3Bucket": bucket, "S3Key": "code.zip"}, on(f"{bucket_arn}/code.zip", "s3", "GetObject")
+    function = check_new_function(node, check, {"Code": code}, needs)["FunctionArn"]
+    check("lambda", "UpdateFunctionCode", function, {"FunctionName": function, **code}, needs)
+    request = {"LayerName": layer, "Content": code}
+    check("lambda", "PublishLayerVersion", arn("lambda", f"layer:{layer}"), request, needs)
+
+
+@row("Function to log group")
+def set_function_log_group(node, check):
+    check_function_settings(node, check, {"LoggingConfig": {"LogGroup": create_log_group(node)[0]}})
+
+
+def redrive_policy(queue):
+    return {"RedrivePolicy": json.dumps({"deadLetterTargetArn": queue, "maxReceiveCount": 1})}
+
+
+@row("New queue to dead-letter queue")
+def create_queue_with_redrive_policy(node, check):
+    name, target = unique("queue"), Queue(node).arn
+    request = {"QueueName": name, "Attributes": redrive_policy(target)}
+    check("sqs", "CreateQueue", arn("sqs", name), request, refused_by=on(target, "sqs", "SendMessage"))
+
+
+@row("Queue to dead-letter queue")
+def set_redrive_policy(node, check):
+    source, target = Queue(node), Queue(node).arn
+    request = {"QueueUrl": source.name, "Attributes": redrive_policy(target)}
+    moves = on(source.arn, "sqs", "ReceiveMessage DeleteMessage") + on(target, "sqs", "SendMessage")
+    check("sqs", "SetQueueAttributes", source.arn, request, refused_by=moves)
+
+
+@row("Redrive between queues")
+def start_redrive(node, check):
+    source, target = Queue(node).arn, Queue(node).arn
+    needs = on(source, "sqs", "ReceiveMessage DeleteMessage GetQueueAttributes") + on(target, "sqs", "SendMessage")
+    check("sqs", "StartMessageMoveTask", source, {"SourceArn": source, "DestinationArn": target}, needs)
+
+
+@row("Topic to subscriber")
+def subscribe(node, check):
+    topic = new_topic(node)
+    for protocol, endpoint in [("sqs", Queue(node).arn), ("lambda", new_function(node).arn)]:
+        check("sns", "Subscribe", topic, {"TopicArn": topic, "Protocol": protocol, "Endpoint": endpoint})
+
+
+@row("Subscription to dead-letter queue")
+def set_subscription_redrive_policy(node, check):
+    topic = new_topic(node)
+    subscribed = connect("sns", node).subscribe(TopicArn=topic, Protocol="sqs", Endpoint=Queue(node).arn)
+    request = {"SubscriptionArn": subscribed["SubscriptionArn"], "AttributeName": "RedrivePolicy"}
+    request["AttributeValue"] = json.dumps({"deadLetterTargetArn": Queue(node).arn})
+    check("sns", "SetSubscriptionAttributes", topic, request, on(topic, "sns", "Subscribe"))
+
+
+def rule_settings(**more):
+    return {"Name": unique("rule"), "ScheduleExpression": "rate(1 day)", "State": "DISABLED", **more}
+
+
+def check_target(node, check, rule, target, needs=()):
+    rule_arn = connect("events", node).put_rule(**rule)["RuleArn"]
+    request = {"Rule": rule["Name"], "Targets": [{"Id": "1", "Arn": Queue(node).arn, **target}]}
+    check("events", "PutTargets", rule_arn, request, needs)
+
+
+@row("Role to rule")
+def set_rule_role(node, check):
+    rule = rule_settings(RoleArn=node.role)
+    check("events", "PutRule", arn("events", f"rule/{rule['Name']}"), rule, pass_role(node.role))
+
+
+@row("Rule to target, with a role")
+def put_target_with_role(node, check):
+    check_target(node, check, rule_settings(), {"RoleArn": node.role}, pass_role(node.role))
+    check_target(node, check, rule_settings(RoleArn=node.role), {}, pass_role(node.role))
+
+
+@row("Rule to target without a role, or to dead-letter queue")
+def put_target_without_role(node, check):
+    check_target(node, check, rule_settings(), {"DeadLetterConfig": {"Arn": Queue(node).arn}})
+
+
+@row("Schedule to target or dead-letter queue")
+def put_schedule(node, check):
+    target = {"Arn": Queue(node).arn, "RoleArn": node.role, "DeadLetterConfig": {"Arn": Queue(node).arn}}
+    request = rule_settings(Target=target, FlexibleTimeWindow={"Mode": "OFF"})
+    schedule = arn("scheduler", f"schedule/default/{request['Name']}")
+    for operation in ("CreateSchedule", "UpdateSchedule"):
+        check("scheduler", operation, schedule, request, pass_role(node.role))
+
+
+@row("Kinesis stream to consumer")
+def register_consumer(node, check):
+    stream = new_kinesis_stream(node)
+    check("kinesis", "RegisterStreamConsumer", stream, {"StreamARN": stream, "ConsumerName": "reader"})
+
+
+def check_firehose(node, check, source, **checks):
+    name = unique("firehose")
+    stream, named = arn("firehose", f"deliverystream/{name}"), {"DeliveryStreamName": name}
+    destination = {"RoleARN": node.role, "BucketARN": new_bucket(node)[1]}
+    request = named | source | {"ExtendedS3DestinationConfiguration": destination}
+    check("firehose", "CreateDeliveryStream", stream, request, **checks)
+    request = named | {"CurrentDeliveryStreamVersionId": "1", "DestinationId": "destinationId-000000000001"}
+    request["ExtendedS3DestinationUpdate"] = {"BucketARN": new_bucket(node)[1]}
+    check("firehose", "UpdateDestination", stream, request, **checks)
+
+
+@row("Kinesis stream to Firehose stream")
+def read_kinesis_with_firehose(node, check):
+    stream, role = new_kinesis_stream(node), new_role(node)
+    source = {"KinesisStreamSourceConfiguration": {"KinesisStreamARN": stream, "RoleARN": role}}
+    source["DeliveryStreamType"] = "KinesisStreamAsSource"
+    reads = on(stream, "kinesis", "GetRecords GetShardIterator")
+    check_firehose(node, check, source, needs=pass_role(role), refused_by=reads, unlisted=pass_role(node.role))
+
+
+@row("Firehose stream to bucket")
+def write_bucket_with_firehose(node, check):
+    check_firehose(node, check, {}, needs=pass_role(node.role))
+
+
+def check_notification(node, check, configuration):
+    bucket, bucket_arn = new_bucket(node)
+    request = {"Bucket": bucket, "NotificationConfiguration": configuration}
+    check("s3", "PutBucketNotificationConfiguration", bucket_arn, request, action="PutBucketNotification")
+
+
+@row("Bucket to queue, topic or function")
+def notify_receiver(node, check):
+    function = new_function(node)
+    function.permit("s3.amazonaws.com")
+    rule = {"LambdaFunctionArn": function.arn, "Events": ["s3:ObjectRemoved:*"]}
+    check_notification(node, check, {"LambdaFunctionConfigurations": [rule]})
+
+
+@row("Bucket to default bus")
+def notify_bus(node, check):
+    check_notification(node, check, {"EventBridgeConfiguration": {}})
+
+
+def new_named_table(node, **more):
+    """Returns the argument that names a new table, and the table's ARN."""
+    table = new_table(node, **more)
+    return {"TableName": table["TableName"]}, table["TableArn"]
+
+
+def new_recoverable_table(node):
+    (named, table), client = new_named_table(node), connect("dynamodb", node)
+    client.update_continuous_backups(**named, PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True})
+    wait_until(lambda: "LatestRestorableDateTime" in str(client.describe_continuous_backups(**named)), 120, "recovery")
+    return named, table
+
+
+@row("Table to Kinesis stream")
+def enable_kinesis_destination(node, check):
+    (named, table), stream = new_named_table(node), new_kinesis_stream(node)
+    needs, reads = on(stream, "kinesis", "PutRecords DescribeStream"), on(table, "dynamodb", READS)
+    check("dynamodb", "EnableKinesisStreamingDestination", table, named | {"StreamArn": stream}, needs, reads)
+
+
+@row("Table to bucket")
+def export_table(node, check):
+    (_, table), (bucket, bucket_arn) = new_recoverable_table(node), new_bucket(node)
+    needs, reads = on(f"{bucket_arn}/AWSDynamoDB/*", "s3", "PutObject"), on(table, "dynamodb", READS)
+    check("dynamodb", "ExportTableToPointInTime", table, {"TableArn": table, "S3Bucket": bucket}, needs, reads)
+
+
+def new_input(node):
+    """Returns a location without objects, and the permissions to read it."""
+    bucket, bucket_arn = new_bucket(node)
+    needs = on(bucket_arn, "s3", "ListBucket") + on(f"{bucket_arn}/input/*", "s3", "GetObject")
+    return {"S3Bucket": bucket, "S3KeyPrefix": "input/"}, needs
+
+
+@row("Bucket to new table")
+def import_table(node, check):
+    (source, needs), name = new_input(node), unique("table")
+    table = {"TableName": name, "BillingMode": "PAY_PER_REQUEST"}
+    table["KeySchema"] = [{"AttributeName": "h", "KeyType": "HASH"}]
+    table["AttributeDefinitions"] = [{"AttributeName": "h", "AttributeType": "S"}]
+    request = {"S3BucketSource": source, "InputFormat": "CSV", "TableCreationParameters": table}
+    check("dynamodb", "ImportTable", arn("dynamodb", f"table/{name}"), request, needs)
+
+
+@row("Bucket to table")
+def start_bulk_put(node, check):
+    (source, needs), (request, table), (bucket, bucket_arn) = new_input(node), new_named_table(node), new_bucket(node)
+    request["InputS3Configuration"] = source | {"InputFormat": "DYNAMODB_JSON"}
+    request["OutputS3Configuration"] = {"S3Bucket": bucket, "OutputType": ["ERROR"]}
+    needs += on(table, "dynamodb", "PutItem") + on(f"{bucket_arn}/AWSDynamoDB/*", "s3", "PutObject")
+    check("dynamodb", "StartBulkPutItems", table, request, needs)
+
+
+@row("Table to backup")
+def create_backup(node, check):
+    named, table = new_named_table(node)
+    check("dynamodb", "CreateBackup", table, named | {"BackupName": "copy"})
+
+
+@row("Table or backup to new table")
+def restore_table(node, check):
+    (named, table), client = new_recoverable_table(node), connect("dynamodb", node)
+    backup = client.create_backup(**named, BackupName="copy")["BackupDetails"]["BackupArn"]
+    wait_until(lambda: "AVAILABLE" in str(client.describe_backup(BackupArn=backup)), 120, "the backup")
+    for operation, resource, request in [
+        ("RestoreTableToPointInTime", table, {"SourceTableArn": table, "UseLatestRestorableTime": True}),
+        ("RestoreTableFromBackup", backup, {"BackupArn": backup}),
+    ]:
+        name = unique("table")
+        needs, reads = on(arn("dynamodb", f"table/{name}"), "dynamodb", ITEM_ACTIONS), on(table, "dynamodb", READS)
+        check("dynamodb", operation, resource, request | {"TargetTableName": name}, needs, reads)
+
+
+@row("Table to replica")
+def add_replica(node, check):
+    table = new_table(node, StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"})
+    source, both = table["TableArn"], f"{ITEM_ACTIONS} CreateTableReplica"
+    needs = on(source, "dynamodb", both) + on(source.replace(HOME, AWAY), "dynamodb", f"{both} CreateTable")
+    needs += on(table["LatestStreamArn"], "dynamodb", "GetRecords")
+    request = {"TableName": table["TableName"], "ReplicaUpdates": [{"Create": {"RegionName": AWAY}}]}
+    check("dynamodb", "UpdateTable", source, request, needs)
+
+
+@row("Auto scaling to table")
+def scale_table(node, check):
+    units = {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1}
+    named, table = new_named_table(node, BillingMode="PROVISIONED", ProvisionedThroughput=units)
+    target = {"ServiceNamespace": "dynamodb", "ResourceId": f"table/{named['TableName']}"}
+    target["ScalableDimension"] = "dynamodb:table:WriteCapacityUnits"
+    service, needs = "application-autoscaling", on(table, "dynamodb", "UpdateTable")
+    request = target | {"MinCapacity": 1, "MaxCapacity": 2, "RoleARN": node.role}
+    registered = check(service, "RegisterScalableTarget", arn(service, "scalable-target/*"), request, needs)
+    metric = {"PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"}}
+    request = target | {"PolicyName": "writes", "PolicyType": "TargetTrackingScaling"}
+    request["TargetTrackingScalingPolicyConfiguration"] = metric | {"TargetValue": 50}
+    check(service, "PutScalingPolicy", registered["ScalableTargetARN"], request, needs)
+    request = named | {"ProvisionedWriteCapacityAutoScalingUpdate": {"AutoScalingDisabled": True}}
+    check("dynamodb", "UpdateTableReplicaAutoScaling", table, request, needs)
+
+
+@row("DAX cluster to tables")
+def create_dax_cluster(node, check):
+    request = {"ClusterName": "cache", "NodeType": "dax.t3.small", "ReplicationFactor": 1, "IamRoleArn": node.role}
+    check("dax", "CreateCluster", arn("dax", "cache/cache"), request)
+
+
+def definition(**state):
+    return json.dumps({"StartAt": "a", "States": {"a": {"Type": "Pass", "End": True} | state}})
+
+
+def machine_settings(node):
+    return {"name": unique("machine"), "definition": definition(), "roleArn": node.role}
+
+
+def check_machine_update(node, check, settings, **checks):
+    machine = connect("stepfunctions", node).create_state_machine(**machine_settings(node))["stateMachineArn"]
+    request = {"stateMachineArn": machine, "definition": definition()} | settings
+    check("stepfunctions", "UpdateStateMachine", machine, request, **checks)
+
+
+def check_machine_settings(node, check, settings, **checks):
+    request, unlisted = machine_settings(node) | settings, [] if "roleArn" in settings else pass_role(node.role)
+    machine = arn("states", f"stateMachine:{request['name']}")
+    check("stepfunctions", "CreateStateMachine", machine, request, **checks, unlisted=unlisted)
+    check_machine_update(node, check, settings, **checks)
+
+
+@row("Role to state machine")
+def set_machine_role(node, check):
+    role = new_role(node)
+    check_machine_settings(node, check, {"roleArn": role}, needs=pass_role(role))
+    check("stepfunctions", "TestState", "*", {"definition": '{"Type": "Succeed"}', "roleArn": role}, pass_role(role))
+
+
+@row("State machine to the resources of its tasks")
+def set_machine_task(node, check):
+    check_machine_update(node, check, {"definition": definition(Type="Task", Resource=new_function(node).arn)})
+
+
+@row("State machine to log group")
+def set_machine_log_group(node, check):
+    group = create_log_group(node)[1] + ":*"
+    logging = {"level": "ALL", "destinations": [{"cloudWatchLogsLogGroup": {"logGroupArn": group}}]}
+    check_machine_settings(node, check, {"loggingConfiguration": logging}, needs=on(group, "logs", "PutLogEvents"))
+
+
+def api_arn(path):
+    return f"arn:aws:apigateway:{HOME}::{path}"
+
+
+def check_api_backends(node, check, role=None):
+    function, needs = new_function(node), pass_role(role) if role else []
+
+    def with_role(member):
+        return {member: role} if role else {}
+
+    rest = RestApi(node)
+    rest.call("put_method", **rest.method("GET /"), authorizationType="NONE")
+    proxy = {"type": "AWS_PROXY", "uri": function.uri} | with_role("credentials")
+    request = {"restApiId": rest.id, "integrationHttpMethod": "POST"} | rest.method("GET /") | proxy
+    check("apigateway", "PutIntegration", api_arn(f"/restapis/{rest.id}/*"), request, needs, action="PUT")
+    paths = {"/": {"get": {"x-amazon-apigateway-integration": proxy | {"httpMethod": "POST"}}}}
+    document = json.dumps({"openapi": "3.0.1", "info": {"title": "shop", "version": "1"}, "paths": paths})
+    check("apigateway", "ImportRestApi", api_arn("/restapis"), {"body": document}, needs, action="POST")
+
+    integration = {"IntegrationType": "AWS_PROXY", "IntegrationUri": function.arn, "PayloadFormatVersion": "2.0"}
+    authorizer = {"AuthorizerType": "REQUEST", "AuthorizerUri": function.uri, "AuthorizerPayloadFormatVersion": "2.0"}
+    authorizer |= {"Name": "users", "IdentitySource": ["$request.header.Authorization"]}
+    named, other = {"ApiId": HttpApi(node).id}, new_function(node)
+    parts = api_arn(f"/apis/{named['ApiId']}/*")
+    for kind, settings, change in [
+        ("Integration", integration | with_role("CredentialsArn"), {"IntegrationUri": other.arn}),
+        ("Authorizer", authorizer | with_role("AuthorizerCredentialsArn"), {"AuthorizerUri": other.uri}),
+    ]:
+        created = check("apigatewayv2", f"Create{kind}", parts, named | settings, needs, action="POST")
+        request = named | change | {f"{kind}Id": created[f"{kind}Id"]}
+        check("apigatewayv2", f"Update{kind}", parts, request, needs, action="PATCH")
+
+
+@row("API to integration or authorizer, with a role")
+def set_api_backends_with_role(node, check):
+    check_api_backends(node, check, node.role)
+
+
+@row("API to integration or authorizer, without a role")
+def set_api_backends_without_role(node, check):
+    check_api_backends(node, check)
+
+
+def check_stage_update(check, api, values, needs):
+    request = {"restApiId": api.id, "stageName": "live", "patchOperations": replacements(values)}
+    check("apigateway", "UpdateStage", api_arn(f"/restapis/{api.id}/stages/live"), request, needs, action="PATCH")
+
+
+@row("Earlier deployment to stage")
+def restore_deployment(node, check):
+    api = RestApi(node).route("GET /", new_function(node), {"credentials": node.role})
+    earlier = api.call("create_deployment")["id"]
+    api.call("delete_method", **api.method("GET /"))
+    closed = policy(deny("execute-api:Invoke") | {"Principal": "*"})
+    api.call("update_rest_api", patchOperations=replacements({"/policy": closed}))
+    api.mock("GET /").deploy()
+    needs = pass_role(node.role) + on(api_arn(f"/restapis/{api.id}"), "apigateway", "UpdateRestApiPolicy")
+    request = {"restApiId": api.id, "stageName": "old", "deploymentId": earlier}
+    check("apigateway", "CreateStage", api_arn(f"/restapis/{api.id}/stages"), request, needs, action="POST")
+    check_stage_update(check, api, {"/deploymentId": earlier}, needs)
+
+
+@row("Stage to log group")
+def set_access_log(node, check):
+    api, (_, group) = RestApi(node).mock("GET /").deploy(), create_log_group(node)
+    values = {"/accessLogSettings/destinationArn": group, "/accessLogSettings/format": "$context.requestId"}
+    check_stage_update(check, api, values, on(f"{group}:*", "logs", "PutLogEvents"))
+
+
+@row("Stage to usage plan")
+def add_stage_to_plan(node, check):
+    def new_stage():
+        api = RestApi(node).mock("GET /").deploy().id
+        return api, on(api_arn(f"/restapis/{api}/stages/live"), "apigateway", "PATCH")
+
+    api, needs = new_stage()
+    request = {"name": "plan", "apiStages": [{"apiId": api, "stage": "live"}]}
+    plan = check("apigateway", "CreateUsagePlan", api_arn("/usageplans"), request, needs, action="POST")["id"]
+    api, needs = new_stage()
+    request = {"usagePlanId": plan, "patchOperations": [{"op": "add", "path": "/apiStages", "value": f"{api}:live"}]}
+    check("apigateway", "UpdateUsagePlan", api_arn(f"/usageplans/{plan}"), request, needs, action="PATCH")
+
+
+@row("API key to usage plan")
+def add_key_to_plan(node, check):
+    client = connect("apigateway", node)
+    key, plan = client.create_api_key(name="key")["id"], client.create_usage_plan(name="plan")["id"]
+    request = {"usagePlanId": plan, "keyId": key, "keyType": "API_KEY"}
+    needs = on(api_arn(f"/apikeys/{key}"), "apigateway", "GET")
+    check("apigateway", "CreateUsagePlanKey", api_arn(f"/usageplans/{plan}/keys"), request, needs, action="POST")
+
+
+def new_certificate(node):
+    """Returns a domain name, and the ARN of a certificate for it."""
+    name = unique("www") + ".test"
+    return name, connect("acm", node).import_certificate(**self_signed(name))["CertificateArn"]
+
+
+@row("Domain to API")
+def map_domain(node, check):
+    (name, certificate), api = new_certificate(node), RestApi(node).mock("GET /").deploy()
+    api.client.create_domain_name(domainName=name, certificateArn=certificate)
+    mappings = api_arn(f"/domainnames/{name}/*")
+    request = {"DomainName": name, "ApiId": api.id, "Stage": "live", "ApiMappingKey": "one"}
+    check("apigatewayv2", "CreateApiMapping", mappings, request, action="POST")
+    request = {"domainName": name, "restApiId": api.id, "stage": "live", "basePath": "two"}
+    check("apigateway", "CreateBasePathMapping", mappings, request, action="POST")
+
+
+@row("Certificate to domain or distribution")
+def attach_certificate(node, check):
+    name, certificate = new_certificate(node)
+    request = {"domainName": name, "certificateArn": certificate}
+    check("apigateway", "CreateDomainName", api_arn("/domainnames"), request, action="POST")
+    name, certificate = new_certificate(node)
+    viewer = {"ACMCertificateArn": certificate, "SSLSupportMethod": "sni-only"}
+    request = {"DistributionConfig": config(Aliases=items(name), ViewerCertificate=viewer)}
+    check("cloudfront", "CreateDistribution", "*", request)
+
+
+def check_distribution(check, settings, **checks):
+    created = check("cloudfront", "CreateDistribution", "*", {"DistributionConfig": settings}, **checks)
+    distribution, changed = created["Distribution"], settings | {"Comment": "changed"}
+    request = {"Id": distribution["Id"], "IfMatch": created["ETag"], "DistributionConfig": changed}
+    check("cloudfront", "UpdateDistribution", distribution["ARN"], request, **checks)
+
+
+@row("Distribution to origin or CloudFront function")
+def set_origin_and_function(node, check):
+    selected, function = create_function(connect("cloudfront", node))
+    connect("cloudfront", node).publish_function(**selected)
+    origin = {"DomainName": RestApi(node).origin.removeprefix("http://")}
+    association = {"EventType": "viewer-request", "FunctionARN": function}
+    check_distribution(check, config(origin, {"FunctionAssociations": items(association)}))
+
+
+@row("Distribution to Lambda@Edge function")
+def associate_edge_function(node, check):
+    version = edge_function(node).version
+    behavior = {"LambdaFunctionAssociations": items({"EventType": "origin-request", "LambdaFunctionARN": version})}
+    needs, invoke = on(version, "lambda", "GetFunction EnableReplication"), on(version, "lambda", "InvokeFunction")
+    check_distribution(check, config(behavior=behavior), needs=needs, refused_by=invoke)
+
+
+def test_page_and_tests_have_the_same_rows():
+    assert [name for name, _ in documented_rows(PAGE.read_text())] == list(ROWS)
+
+
+@pytest.mark.parametrize("name", ROWS, ids=lambda name: ROWS[name].__name__)
+def test_connection_needs_exactly_the_permissions_on_the_page(node, caller, name):
+    caller.checked.clear()
+    ROWS[name](node, caller.check)
+    assert caller.checked == dict(documented_rows(PAGE.read_text()))[name]
