@@ -10,6 +10,7 @@ sys.path.append(str(counts.ROOT / "node/core/aws/generator"))
 
 import generate  # noqa: E402
 import patterns  # noqa: E402
+import rust_syntax  # noqa: E402
 import task_models  # noqa: E402
 
 
@@ -17,6 +18,61 @@ import task_models  # noqa: E402
 def test_generated_files_match_the_pinned_models(settings):
     checked_in = {path: path.read_text() for path in (settings.parent / "generated").iterdir()}
     assert checked_in == generate.generate(settings), "the generated files are out of date: run `make generate`"
+
+
+def test_page_of_refused_and_ineffective_parameters_matches_the_marks():
+    assert generate.PAGE.read_text() == generate.page(), "the page is out of date: run `make generate`"
+
+
+def production_code(service):
+    """Returns the hand-written Rust in a service's folder, without tests and comments."""
+    texts = [
+        re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", path.read_text())[0]
+        for path in service.glob("*/src/**/*.rs")
+        if not {"generated", "tests", "tests.rs", "fuzz", "fuzz.rs"} & set(path.relative_to(service).parts)
+    ]
+    return re.sub(r"(?m)^\s*//.*", "", "\n".join(texts))
+
+
+@pytest.mark.parametrize("path", generate.all_settings(), ids=lambda path: path.parts[-5])
+def test_member_marked_as_used_is_read_by_its_service(path):
+    (api, settings), code = generate.load(path), production_code(path.parents[3])
+    fields = set(re.findall(r"\.((?:r#)?\w+)\b(?!\()", code))
+    for shape, pattern in re.findall(r"(\w+) \{([^{}]*)\}\)*\s*(?:=|in\b|if\b|\|)", code):
+        fields.update(re.findall(r"[\w#]+", pattern) if shape in api.read else [])
+    # The code reads a few members by name from the request, such as the labels in a path.
+    strings = set(re.findall(r'"(\w+)"', code))
+    unread = [
+        f"{shape}.{name}"
+        for shape, members in settings["used"].items()
+        for name in members
+        if rust_syntax.field(name) not in fields
+        and api.shapes[shape]["members"][name].get("locationName", name) not in strings
+        and name != api.shapes[shape].get("payload")
+    ]
+    assert not unread
+
+
+KEY_ID = {"DescribeKeyRequest": ["KeyId"]}
+
+
+@pytest.mark.parametrize(
+    ("settings", "problem"),
+    [
+        ({"used": KEY_ID}, "DescribeKeyRequest.GrantTokens has no mark"),
+        ({"used": KEY_ID, "ignored": {"DescribeKeyRequest": ["GrantTokens"]}}, "GrantTokens has no mark"),
+        ({"used": KEY_ID, "substitutes": {"DescribeKeyRequest": "EnableKeyRequest"}}, "GrantTokens has no mark"),
+        ({"used": KEY_ID, "unsupported": KEY_ID}, "KeyId has several marks"),
+        ({"used": KEY_ID, "refused": {"Always.": ["DescribeKeyRequest.KeyId"]}}, "KeyId has several marks"),
+        ({"used": {"KeyMetadata": ["Arn"]}}, "KeyMetadata.Arn is marked, but no request"),
+        ({"no_effect": {"": ["DescribeKeyRequest.GrantTokens"]}}, "must be a sentence"),
+    ],
+)
+def test_code_generator_rejects_missing_and_invalid_marks(tmp_path, monkeypatch, settings, problem):
+    monkeypatch.setattr(generate.tomllib, "loads", lambda _: {"model": "kms", "operations": ["DescribeKey"]} | settings)
+    (tmp_path / "api.toml").touch()
+    with pytest.raises(generate.ModelError, match=problem):
+        generate.generate(tmp_path / "api.toml")
 
 
 def test_models_of_workflow_tasks_match_the_pinned_models():

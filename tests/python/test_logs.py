@@ -10,13 +10,11 @@ import time
 import boto3
 import pytest
 from botocore.config import Config
-from botocore.session import Session
 
 import cluster as clusters
 from cluster import REGION, binary, wait_until
 from node_fixtures import on_one_and_three_nodes
 from test_cli import AWS, environment
-from test_compatibility_page import PAGE
 from test_functions import ROLE, invoke, lambda_client, refused, zipped
 
 NUMBERS = itertools.count(1)
@@ -375,16 +373,3 @@ def test_logs_survive_loss_of_node_that_ran_function(durable):
         [binary(), "logs", "no-such", "--data", str(durable.nodes[1].data)], capture_output=True, text=True, timeout=30
     )
     assert missing.returncode != 0 and "no function or function log named no-such" in missing.stderr
-
-
-def test_compatibility_page_lists_every_parameter_of_supported_logs_operations():
-    section = PAGE.read_text().split("\n## CloudWatch Logs\n")[1].split("\n## ")[0]
-    service = Session().get_service_model("logs")
-    documented = {}
-    for line in section.splitlines():
-        cells = [cell.strip() for cell in line.split("|")]
-        if len(cells) == 5 and cells[1].startswith("`"):
-            documented.setdefault(cells[1].strip("`"), set()).add(cells[2].strip("`"))
-    assert len(documented) == 16
-    for operation, parameters in documented.items():
-        assert parameters == set(service.operation_model(operation).input_shape.members), operation

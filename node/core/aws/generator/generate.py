@@ -4,6 +4,7 @@ Each `api.toml` under node/services selects a model and its operations. The outp
 docs/design/aws-apis.md describes the settings. botocore is used only as the source of the model files.
 """
 
+import functools
 import gzip
 import importlib.util
 import json
@@ -13,11 +14,14 @@ import textwrap
 import tomllib
 from pathlib import Path
 
+import marks
 from patterns import Untranslatable, translate
 from rust_syntax import WIDTH, block, constant, field, string
 
 ROOT = Path(__file__).resolve().parents[4]
-SETTINGS = {"model", "operations", "errors", "unsupported", "ignored", "substitutes", "overrides"}
+PAGE = ROOT / "docs/services/parameters.md"
+SETTINGS = {"model", "operations", "errors", "ignored", "substitutes", "overrides"}
+SETTINGS |= {"used", "unsupported", "refused", "no_effect"}
 # regex-lite has no Unicode classes, so a function implements the pattern that all services use for tags.
 TAG_PATTERN = re.compile(r"\^?\(?" + re.escape(r"[\p{L}\p{Z}\p{N}_.:/=+\-@]") + r"([*+])\)?\$?")
 SCALARS = {
@@ -47,12 +51,12 @@ def merge(model, overrides):
 
 
 def substitute(node, substitutes):
-    """Redirects each reference to a shape that is a key of `substitutes`."""
-    for key, value in node.items():
+    """Redirects each reference to a shape that is a key of `substitutes`, and keeps that key as `substituted`."""
+    for key, value in list(node.items()):
         if isinstance(value, dict):
             substitute(value, substitutes)
-        elif key == "shape":
-            node[key] = substitutes.get(value, value)
+        elif key == "shape" and value in substitutes:
+            node.update(shape=substitutes[value], substituted=value)
 
 
 def load_model(name):
@@ -450,9 +454,23 @@ def module_file(api):
     return f"The operations, structures and exceptions of the {api.metadata['serviceId']} API.", lines
 
 
+def check_marks(api, settings):
+    if problems := marks.problems(api, settings):
+        raise ModelError("; ".join(problems) + ". See docs/design/aws-apis.md#marks")
+
+
+@functools.cache
+def load(settings_path):
+    """Returns the `Api` of an `api.toml`, and its settings."""
+    settings = tomllib.loads(settings_path.read_text())
+    api = Api(settings)
+    check_marks(api, settings)
+    return api, settings
+
+
 def generate(settings_path):
     """Returns the text of each generated file, by path."""
-    api = Api(tomllib.loads(settings_path.read_text()))
+    api, _ = load(settings_path)
     files = {}
     for name, write in [("mod", module_file), ("shapes", shapes_file), ("types", types_file), ("errors", errors_file)]:
         summary, lines = write(api)
@@ -466,6 +484,10 @@ def all_settings():
     return sorted(ROOT.glob("node/services/*/*/src/*/api.toml"))
 
 
+def page():
+    return marks.page(map(load, all_settings()))
+
+
 def main():
     for settings_path in [Path(argument) for argument in sys.argv[1:]] or all_settings():
         try:
@@ -477,6 +499,7 @@ def main():
             if not path.exists() or path.read_text() != text:
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(text)
+    PAGE.write_text(page())
 
 
 if __name__ == "__main__":

@@ -382,7 +382,7 @@ pub static IMPORT_REST_API_REQUEST: Structure = Structure { name: "ImportRestApi
 ] };
 pub static MUTUAL_TLS_AUTHENTICATION_INPUT: Structure = Structure { name: "MutualTlsAuthenticationInput", members: &[
     Member::optional("truststoreUri", &Shape::TEXT),
-    Member::optional("truststoreVersion", &Shape::TEXT),
+    Member::not_yet("truststoreVersion"),
 ] };
 pub static PATCH_OPERATION: Structure = Structure { name: "PatchOperation", members: &[
     Member::optional("op", &OP),

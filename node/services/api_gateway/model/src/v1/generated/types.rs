@@ -446,10 +446,7 @@ stator_aws::structures! {
         schema: Option<String> = "schema",
     }
     Models(write) { items: Option<Vec<Model>> = "item", position: Option<String> = "position", }
-    MutualTlsAuthenticationInput(read) {
-        truststore_uri: Option<String> = "truststoreUri",
-        truststore_version: Option<String> = "truststoreVersion",
-    }
+    MutualTlsAuthenticationInput(read) { truststore_uri: Option<String> = "truststoreUri", }
     PatchOperation(read) {
         from: Option<String> = "from",
         op: Option<String> = "op",

@@ -264,7 +264,7 @@ pub static JWT_CONFIGURATION: Structure = Structure { name: "JWTConfiguration", 
 ] };
 pub static MUTUAL_TLS_AUTHENTICATION_INPUT: Structure = Structure { name: "MutualTlsAuthenticationInput", members: &[
     Member::optional("truststoreUri", &URI_WITH_LENGTH_BETWEEN1_AND2048),
-    Member::optional("truststoreVersion", &STRING_WITH_LENGTH_BETWEEN1_AND64),
+    Member::not_yet("truststoreVersion"),
 ] };
 pub static RESET_AUTHORIZERS_CACHE_REQUEST: Structure = Structure { name: "ResetAuthorizersCacheRequest", members: &[
     Member::required("ApiId", &Shape::TEXT),

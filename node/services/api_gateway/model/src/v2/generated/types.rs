@@ -319,10 +319,7 @@ stator_aws::structures! {
         truststore_version: Option<String> = "truststoreVersion",
         truststore_warnings: Option<Vec<String>> = "truststoreWarnings",
     }
-    MutualTlsAuthenticationInput(read) {
-        truststore_uri: Option<String> = "truststoreUri",
-        truststore_version: Option<String> = "truststoreVersion",
-    }
+    MutualTlsAuthenticationInput(read) { truststore_uri: Option<String> = "truststoreUri", }
     ParameterConstraints(write) { required: Option<bool> = "required", }
     ResetAuthorizersCacheRequest(read) { api_id: String = "ApiId", stage_name: String = "StageName", }
     Route(write) {

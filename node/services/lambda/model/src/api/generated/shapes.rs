@@ -225,6 +225,7 @@ pub static LIST_FUNCTION_URL_CONFIGS_REQUEST: Structure = Structure { name: "Lis
     Member::optional("MaxItems", &MAX_ITEMS),
 ] };
 pub static LIST_FUNCTIONS_REQUEST: Structure = Structure { name: "ListFunctionsRequest", members: &[
+    Member::not_yet("MasterRegion"),
     Member::optional("FunctionVersion", &FUNCTION_VERSION),
     Member::optional("Marker", &Shape::TEXT),
     Member::optional("MaxItems", &MAX_LIST_ITEMS),
@@ -315,6 +316,7 @@ pub static PUT_RUNTIME_MANAGEMENT_CONFIG_REQUEST: Structure = Structure {
     Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),
     Member::optional("Qualifier", &NUMERIC_LATEST_PUBLISHED_OR_ALIAS_QUALIFIER),
     Member::required("UpdateRuntimeOn", &UPDATE_RUNTIME_ON),
+    Member::not_yet("RuntimeVersionArn"),
 ] };
 pub static REMOVE_PERMISSION_REQUEST: Structure = Structure { name: "RemovePermissionRequest", members: &[
     Member::required("FunctionName", &NAMESPACED_FUNCTION_NAME),

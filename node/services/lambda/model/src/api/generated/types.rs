@@ -814,6 +814,7 @@ impl Input for ListFunctionUrlConfigsRequest {
 impl Input for ListFunctionsRequest {
     const STRUCTURE: &'static Structure = &shapes::LIST_FUNCTIONS_REQUEST;
     const LOCATIONS: &'static [(&'static str, Location)] = &[
+        ("MasterRegion", Location::Query("MasterRegion")),
         ("FunctionVersion", Location::Query("FunctionVersion")),
         ("Marker", Location::Query("Marker")),
         ("MaxItems", Location::Query("MaxItems")),
