@@ -218,6 +218,16 @@ def test_files_in_a_folder_cause_the_records_of_s3_except_those_that_were_there_
     bucket.configure()
 
 
+def test_file_that_is_not_polled_yet_when_the_rules_change_follows_the_earlier_rules(bucket):
+    bucket.command("poll", bucket.name, "--interval", "1h")
+    for name in ("first", "second"):
+        rule = {"QueueArn": bucket.queue_arn, "Events": [CREATED], "Filter": key_filter(prefix=name)}
+        bucket.configure(True, QueueConfigurations=[rule])
+        (bucket.folder / name).write_text(name)
+    bucket.command("poll", bucket.name, "--interval", "1s")
+    assert [key for _, key in bucket.events(2)] == ["first", "second"]
+
+
 def test_webhook_stores_the_events_of_stores_and_drops_a_retry(bucket):
     url = bucket.webhook()
     bucket.notify_queue()

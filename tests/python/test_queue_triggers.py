@@ -26,6 +26,26 @@ def handle(event, context):
             sqs.send_message(QueueUrl=out, MessageBody=json.dumps(record))
     return {"batchItemFailures": failures}
 """
+# Publishes the event's number, and invokes itself with the next lower one.
+COUNTDOWN = """
+import os, boto3
+sns, functions = boto3.client("sns"), boto3.client("lambda")
+def handle(number, context):
+    sns.publish(TopicArn=os.environ["TOPIC"], Message=str(number))
+    if number > 1:
+        functions.invoke(FunctionName=context.function_name, InvocationType="Event", Payload=str(number - 1))
+"""
+# Postpones the record "later", runs until the mapping has extended the visibility timeout, and fails all records.
+POSTPONING = """
+import os, time, boto3
+def handle(event, context):
+    for record in event["Records"]:
+        if record["body"] == "later":
+            message = {"QueueUrl": os.environ["QUEUE"], "ReceiptHandle": record["receiptHandle"]}
+            boto3.client("sqs").change_message_visibility(**message, VisibilityTimeout=600)
+    time.sleep(4)
+    return {"batchItemFailures": [{"itemIdentifier": record["messageId"]} for record in event["Records"]]}
+"""
 FAILING = "def handle(event, context):\n    raise ValueError('no way')\n"
 
 
@@ -148,6 +168,24 @@ def test_function_gets_the_sqs_event_and_only_a_reported_failure_is_repeated(acc
     account.functions.delete_event_source_mapping(UUID=uuid)
 
 
+@pytest.mark.slow
+def test_mapping_keeps_the_longer_visibility_timeout_that_its_function_has_set(account):
+    dead, dead_arn = account.queue()
+    source, arn = account.queue(RedrivePolicy=json.dumps({"deadLetterTargetArn": dead_arn, "maxReceiveCount": 1}))
+    url = account.url(source)
+    name = account.function(POSTPONING, Environment={"Variables": {"QUEUE": url}})
+    for body in ("later", "control"):
+        account.sqs.send_message(QueueUrl=url, MessageBody=body)
+    mapping = {"EventSourceArn": arn, "FunctionResponseTypes": ["ReportBatchItemFailures"], "Enabled": False}
+    uuid = account.functions.create_event_source_mapping(FunctionName=name, **mapping)["UUID"]
+    account.sqs.set_queue_attributes(QueueUrl=url, Attributes={"VisibilityTimeout": "6"})
+    account.functions.update_event_source_mapping(UUID=uuid, Enabled=True)
+    assert account.receive(dead)["Body"] == "control"
+    counts = account.sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]
+    assert counts["ApproximateNumberOfMessagesNotVisible"] == "1"
+    account.functions.delete_event_source_mapping(UUID=uuid)
+
+
 def test_status_names_the_function_that_fails_on_a_queue(account):
     (source, arn), name = account.queue(), account.function(FAILING)
     uuid = account.functions.create_event_source_mapping(FunctionName=name, EventSourceArn=arn)["UUID"]
@@ -176,6 +214,18 @@ def test_failed_event_reaches_a_bus_and_a_dead_letter_queue(account):
     assert event["detail"]["requestPayload"] == {"a": 1}
 
 
+def test_failed_event_with_an_unpaired_surrogate_reaches_a_bus(account):
+    (out, out_arn), name = account.queue(), account.function(FAILING)
+    allowed = policy(allow("sqs:SendMessage", out_arn) | {"Principal": {"Service": "events.amazonaws.com"}})
+    account.sqs.set_queue_attributes(QueueUrl=account.url(out), Attributes={"Policy": allowed})
+    bus = {"OnFailure": {"Destination": account.events.create_event_bus(Name=name)["EventBusArn"]}}
+    account.events.put_rule(Name="all", EventBusName=name, EventPattern=json.dumps({"source": ["lambda"]}))
+    account.events.put_targets(Rule="all", EventBusName=name, Targets=[{"Id": "out", "Arn": out_arn}])
+    account.functions.put_function_event_invoke_config(FunctionName=name, MaximumRetryAttempts=0, DestinationConfig=bus)
+    account.functions.invoke(FunctionName=name, InvocationType="Event", Payload=rb'{"text": "\ud83d"}')
+    assert json.loads(account.receive(out)["Body"])["detail"]["requestPayload"] == {"text": "\ud83d"}
+
+
 def test_failed_event_reaches_an_on_failure_topic_and_a_dead_letter_topic(account):
     (letters, letters_arn), (out, out_arn) = account.topic(), account.topic()
     name = account.function(FAILING, ["sns:Publish"], DeadLetterConfig={"TargetArn": letters_arn})
@@ -202,6 +252,14 @@ def test_result_passes_through_a_topic_to_another_function(account):
     account.functions.invoke(FunctionName=first, InvocationType="Event", Payload=b"7")
     (record,) = json.loads(account.receive(out)["Body"])["requestPayload"]["Records"]
     assert json.loads(record["Sns"]["Message"])["responsePayload"] == 7
+
+
+def test_topic_delivers_all_messages_of_a_function_whose_recursion_is_allowed(account):
+    out, topic = account.topic()
+    name = account.function(COUNTDOWN, ["sns:Publish", "lambda:*"], Environment={"Variables": {"TOPIC": topic}})
+    account.functions.put_function_recursion_config(FunctionName=name, RecursiveLoop="Allow")
+    account.functions.invoke(FunctionName=name, InvocationType="Event", Payload=b"20")
+    assert {int(account.receive(out)["Body"]) for _ in range(20)} == set(range(1, 21))
 
 
 def test_destination_is_refused_if_it_is_missing_fifo_or_denied_to_the_role(account):

@@ -81,6 +81,31 @@ def test_commands_in_the_guide_work(tmp_path):
         reader.leave()
 
 
+def add_rule(cluster, events, pattern):
+    """Creates a rule on the default bus, and returns the queue that is its target."""
+    queue, name = Queue(cluster), iam.unique("rule")
+    queue.allow_rule(events.put_rule(Name=name, EventPattern=json.dumps(pattern))["RuleArn"])
+    events.put_targets(Rule=name, Targets=[{"Id": "queue", "Arn": queue.arn}])
+    return queue
+
+
+def test_event_with_characters_that_sqs_refuses_reaches_a_queue_with_them_escaped(events, one_node):
+    source, detail = iam.unique("shop"), {"text": "\ufffe\uffff"}
+    queue = add_rule(one_node, events, {"source": [source]})
+    events.put_events(Entries=[entry(detail, source) | {"Detail": json.dumps(detail, ensure_ascii=False)}])
+    assert json.loads(queue.receive()[0])["detail"] == detail
+
+
+@pytest.mark.parametrize("values", [list(range(600)), [{"prefix": "a"}] * 200], ids=["literals", "prefixes"])
+def test_event_with_a_long_array_is_delivered_although_another_rule_is_costly_to_match(events, one_node, values):
+    source = iam.unique("shop")
+    queue = add_rule(one_node, events, {"source": [source]})
+    add_rule(one_node, events, {"detail": {source: values}, "source": ["other"]})
+    (result,) = events.put_events(Entries=[entry({source: ["x"] * 20_000}, source)])["Entries"]
+    assert "ErrorCode" not in result
+    assert json.loads(queue.receive()[0])["id"] == result["EventId"]
+
+
 def test_update_of_a_bus_replaces_keeps_or_removes_its_description(events):
     bus = iam.unique("bus")
     with pytest.raises(events.exceptions.ResourceNotFoundException):

@@ -6,6 +6,7 @@ import json
 import ssl
 import subprocess
 import threading
+import time
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -92,9 +93,11 @@ class Webhook:
 
     def __init__(self, certificate=None):
         self.requests = requests = []
+        self.arrival_times = arrival_times = []
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self):
+                arrival_times.append(time.monotonic())
                 requests.append((self.path, self.headers, self.rfile.read(int(self.headers["Content-Length"]))))
                 is_moved = self.path == "/moved" and self.headers["x-amz-sns-message-type"] == "Notification"
                 self.send_response(307 if is_moved else 200)
@@ -346,6 +349,29 @@ def test_redirect_of_an_http_endpoint_is_not_followed_and_the_message_is_dead_le
         assert [(path, headers["x-amz-sns-rawdelivery"], body) for path, headers, body in webhook.requests[1:]] == [
             ("/moved", "true", b"m")
         ]
+
+
+@pytest.mark.slow
+def test_rate_limit_of_an_http_endpoint_holds_for_the_requests_that_became_due_during_an_outage(secured):
+    sns, node = connect("sns", secured), secured.nodes[0]
+    topic = sns.create_topic(Name=unique("topic"))["TopicArn"]
+    with Webhook() as webhook:
+        limit = {"DeliveryPolicy": json.dumps({"throttlePolicy": {"maxReceivesPerSecond": 1}})}
+        sns.subscribe(TopicArn=topic, Protocol="http", Endpoint=f"http://localhost:{webhook.port}/", Attributes=limit)
+        sns.confirm_subscription(TopicArn=topic, Token=json.loads(webhook.request(0)[2])["Token"])
+        entries = [{"Id": str(number), "Message": "m"} for number in range(10)]
+        for _ in range(2):
+            sns.publish_batch(TopicArn=topic, PublishBatchRequestEntries=entries)
+        webhook.request(2)
+        node.kill()
+        # The length of the outage, in which eight requests become due.
+        time.sleep(8)
+        first = len(webhook.requests)
+        node.start().wait_ready()
+        webhook.request(first + 5)
+        sns.delete_topic(TopicArn=topic)
+    # The limit spreads six requests over about five seconds.
+    assert webhook.arrival_times[first + 5] - webhook.arrival_times[first] > 2
 
 
 def test_user_needs_a_policy_whose_conditions_hold_and_the_topic_policy_can_deny(secured):

@@ -218,6 +218,16 @@ def test_counts_and_peek_show_messages_without_claiming_them_until_a_purge(sqs):
     assert attributes_of(sqs, url, *counts) == dict.fromkeys(counts, "0")
 
 
+def test_age_of_the_oldest_message_includes_one_that_is_visible_again_behind_a_newer_one(sqs):
+    url, name = create(sqs, VisibilityTimeout="600"), "StatorAgeOfOldestMessageSeconds"
+    sqs.send_message(QueueUrl=url, MessageBody="old")
+    (old,) = receive(sqs, url, WaitTimeSeconds=20)
+    wait_until(lambda: int(attributes_of(sqs, url, name)[name]) >= 2)
+    sqs.send_message(QueueUrl=url, MessageBody="new")
+    sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=old["ReceiptHandle"], VisibilityTimeout=0)
+    assert int(attributes_of(sqs, url, name)[name]) >= 2
+
+
 def test_query_protocol_gets_an_xml_error_and_every_error_has_the_query_header(sqs):
     url, scope = create(sqs), f"AWS4-HMAC-SHA256 Credential=any/20260101/{REGION}/sqs/aws4_request"
     status, headers, body = post(url, "Action=SendMessage&MessageBody=a", {"Authorization": scope})

@@ -313,6 +313,17 @@ def test_rule_starts_an_execution_whose_tasks_continue_its_lineage(web_node, mac
     assert "Lineage=2:" in output["trace"], "the state machine and the function each count"
 
 
+def test_chain_of_twenty_machines_and_rules_is_not_taken_for_a_loop(web_node, machine):
+    role = create_role(web_node, allow("states:StartExecution"), trust=trust_policy(Service="events.amazonaws.com"))
+    first = last = machine(PASS)
+    for _ in range(19):
+        source = unique("stage")
+        add_rule(web_node, {"source": [source]}, Arn=first.arn, RoleArn=role)
+        first = machine(task("events:putEvents", {"Entries": [{"Source": source, "DetailType": "a", "Detail": "{}"}]}))
+    first.start()
+    assert first_execution(last).wait()["status"] == "SUCCEEDED"
+
+
 def test_schedule_starts_an_execution_with_its_input(web_node, machine):
     started, scheduler, name = machine(PASS), connect("scheduler", web_node), unique("schedule")
     role = create_role(web_node, allow("states:StartExecution"), trust=trust_policy(Service="scheduler.amazonaws.com"))

@@ -2,11 +2,16 @@
 are in test_workflow_tasks.py."""
 
 import contextlib
+import http.client
 import json
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import boto3
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 
 import cluster as clusters
 import iam
@@ -476,6 +481,40 @@ def test_new_resources_and_tokens_work_through_the_other_nodes_at_once(three_nod
         started = second.start_execution(stateMachineArn=arn)
         first.send_task_success(taskToken=take(third, activity)[0], output=str(number))
         assert Execution(third, started["executionArn"]).output() == number
+
+
+@pytest.mark.slow
+def test_start_on_a_node_that_was_paused_while_its_machine_was_recreated_runs_the_new_machine(three_nodes):
+    client, paused, role = connect(three_nodes, attempts_max=10), three_nodes.nodes[2], create_role(three_nodes)
+    credentials, outputs = Credentials(three_nodes.access_key, three_nodes.secret_key), []
+    headers = {"X-Amz-Target": "AWSStepFunctions.StartExecution", "Content-Type": "application/x-amz-json-1.0"}
+
+    def recreate(name):
+        with contextlib.suppress(client.exceptions.StateMachineDeleting):
+            return create(client, name, chain(PASS | {"Result": "new"}), roleArn=role)
+
+    def start_on_paused_node():
+        old = Machine(client, chain(PASS | {"Result": "old"}), role)
+        request = AWSRequest("POST", paused.endpoint, headers, json.dumps({"stateMachineArn": old.arn}))
+        SigV4Auth(credentials, "states", clusters.REGION).add_auth(request)
+        # boto3 cannot send a request without waiting for its response.
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", paused.port, timeout=60)) as connection:
+            connection.request("POST", "/", request.body, dict(request.headers))
+            connection.getresponse().read()
+            paused.process.send_signal(signal.SIGSTOP)
+            try:
+                client.delete_state_machine(stateMachineArn=old.arn)
+                wait_until(lambda: recreate(old.name), description="the end of the deletion")
+                connection.request("POST", "/", request.body, dict(request.headers))
+            finally:
+                paused.process.send_signal(signal.SIGCONT)
+            # The node may refuse the request while it catches up.
+            if arn := json.load(connection.getresponse()).get("executionArn"):
+                outputs.append(Execution(client, arn).output())
+        return len(outputs) == 4
+
+    wait_until(start_on_paused_node, 300, "four acknowledged starts")
+    assert outputs == ["new"] * 4
 
 
 def test_creating_updating_and_testing_with_a_role_need_pass_role(secured):

@@ -1,0 +1,57 @@
+"""Each accepted message that a node discards is counted by resource and reason, and shown by `stator status`."""
+
+import json
+import subprocess
+
+import pytest
+
+from cluster import wait_until
+from iam import unique
+from test_queue_triggers import FAILING, account  # noqa: F401
+
+
+def publish_to_a_queue_without_a_policy(account, count):  # noqa: F811
+    name = unique("topic")
+    topic = account.sns.create_topic(Name=name)["TopicArn"]
+    account.sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=account.queue()[1])
+    for _ in range(count):
+        account.sns.publish(TopicArn=topic, Message="m")
+    return name
+
+
+def put_events_for_a_deleted_queue(account, count):  # noqa: F811
+    name, (queue, arn) = unique("rule"), account.queue()
+    account.events.put_rule(Name=name, EventPattern=json.dumps({"source": [name]}))
+    account.events.put_targets(Rule=name, Targets=[{"Id": "queue", "Arn": arn}])
+    account.sqs.delete_queue(QueueUrl=account.url(queue))
+    account.events.put_events(Entries=[{"Source": name, "DetailType": "order", "Detail": "{}"}] * count)
+    return name
+
+
+def invoke_a_failing_function(account, count):  # noqa: F811
+    name = account.function(FAILING)
+    account.functions.put_function_event_invoke_config(FunctionName=name, MaximumRetryAttempts=0)
+    for _ in range(count):
+        account.functions.invoke(FunctionName=name, InvocationType="Event")
+    return name
+
+
+@pytest.mark.parametrize(
+    ("send", "kind", "reason"),
+    [
+        (publish_to_a_queue_without_a_policy, "topic", "denied"),
+        (put_events_for_a_deleted_queue, "rule", "no_target"),
+        (invoke_a_failing_function, "function", "failed"),
+    ],
+    ids=["topic", "rule", "function"],
+)
+def test_discards_are_counted_and_named_in_the_status(account, send, kind, reason):  # noqa: F811
+    name, node = send(account, 3), account.cluster.nodes[0]
+    series = f'stator_discarded_total{{kind="{kind}",resource="{name}",reason="{reason}"}}'
+    wait_until(lambda: account.cluster.metric(series) == 3, description=series)
+
+    def is_in_status():
+        status = subprocess.run([node.binary, "status", "--data", node.data], capture_output=True, text=True).stdout
+        return f"{kind} {name} has discarded 3 of its messages ({reason})" in " ".join(status.split())
+
+    wait_until(is_in_status, description="the notice in the status")
