@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from . import apis, cache, large_tables, messages, small_tables, timers, workflows
-from .targets import archives, blocked_flushes, indexes, scale_out, streams
+from .targets import abusive_resources, archives, blocked_flushes, indexes, scale_out, schedules, streams
 
 
 @dataclass
@@ -47,6 +47,8 @@ TARGETS = {
     "transaction-scale-out": Section(scale_out.transactions, 3.7, 3.7),
     "blocked-flushes": Section(blocked_flushes.reads, 3.9, 3.9),
     "item-cost": Section(small_tables.item_cost, 2.1, 2.1),
+    "abusive-resources": Section(abusive_resources.abusive_resources, 15, 0),
+    "schedule-cost": Section(schedules.schedule_cost, 5, 5),
 }
 SECTIONS = DEFAULT | TARGETS
 GROUPS = {"targets": [*TARGETS], "none": []}

@@ -1,17 +1,26 @@
-"""Turns the samples of `make bench ONLY=targets` into a Markdown table. Every value is the median of its samples."""
+"""Turns the samples of `make bench ONLY=targets` into a Markdown table. Values are medians of the samples, or sums."""
 
 import statistics
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from .tables import NAMES, markdown_table, ratio_cell, values, with_scale
 
 BUILDS = ("stator", "baseline")
 TIMES, RATE, COUNT = "{:.2f} ×", "{:,.0f}/s", "{:,.0f}"
+ABUSES = [
+    "unread-queue",
+    "endless-workflow",
+    "costly-filter",
+    "slow-backend",
+    "looping-edge-function",
+    "idle-long-polls",
+]
 
 
 @dataclass
 class Row:
-    """With `has_ratio`, the row also has Stator's value divided by the baseline's."""
+    """With `has_ratio`, the row also has Stator's value divided by the baseline's, or by its own metric `divisor`."""
 
     label: str
     workload: str
@@ -19,6 +28,8 @@ class Row:
     unit: str
     target: str = ""
     has_ratio: bool = False
+    divisor: str = ""
+    summary: Callable = statistics.median
 
 
 def stream_rows(workload, label):
@@ -35,6 +46,16 @@ def read_rows(workload, label):
         Row(f"{label}: blocked p99", workload, "blocked_p99_ms", "{:,.1f} ms"),
         Row(f"{label}: blocked / quiet", workload, "blocked_per_quiet", TIMES, "at most 2 ×"),
         Row(f"{label}: failed or unanswered", workload, "failed", COUNT),
+    ]
+
+
+def abuse_rows(workload):
+    """Errors are summed, because a median would hide those of a single round."""
+    label, ratio = workload.replace("-", " ").capitalize(), {"has_ratio": True, "divisor": "quiet_p99_ms"}
+    return [
+        Row(f"{label}: quiet p99", workload, "quiet_p99_ms", "{:,.1f} ms"),
+        Row(f"{label}: abused p99", workload, "abused_p99_ms", "{:,.1f} ms", "at most 2 × quiet", **ratio),
+        Row(f"{label}: errors of the other resource", workload, "errors", COUNT, "0", summary=sum),
     ]
 
 
@@ -96,13 +117,22 @@ SECTION_ROWS = {
             for name, workload in [("PutItem", "put"), ("GetItem", "get")]
         ],
     ),
+    "abusive-resources": (
+        "GetItem at half its top rate, beside one abusive resource",
+        [Row("Top rate", "top-rate", "per_second", RATE), *(row for abuse in ABUSES for row in abuse_rows(abuse))],
+    ),
+    "schedule-cost": (
+        "One-time schedules that send to a queue",
+        [Row("CPU time of a run", "one-time", "cpu_us", "{:,.0f} µs", "ratio at most 0.5 ×", has_ratio=True)],
+    ),
 }
 
 
 def _cells(section, row):
     own, baseline = (values(section, build, row.workload, row.metric) for build in BUILDS)
-    medians = [row.unit.format(statistics.median(numbers)) if numbers else "" for numbers in (own, baseline)]
-    return [row.label, row.target, *medians, ratio_cell(own, baseline) if row.has_ratio else ""]
+    summaries = [row.unit.format(row.summary(numbers)) if numbers else "" for numbers in (own, baseline)]
+    divisors = values(section, "stator", row.workload, row.divisor) if row.divisor else baseline
+    return [row.label, row.target, *summaries, ratio_cell(own, divisors) if row.has_ratio else ""]
 
 
 def render(results):

@@ -28,7 +28,11 @@ DAY_SECONDS = 24 * 60 * 60
 # SQS's longest delay, which the waiting messages have, and the delay of the measured ones.
 DELAY_SECONDS_MAX, DELAY_SECONDS = 900, 2
 SENT, RECEIVED = "SentTimestamp", "ApproximateFirstReceiveTimestamp"
-DELIVERED = 'stator_messages_deliveries_total{kind="schedule",outcome="delivered"}'
+# A baseline may have the second name instead of the first.
+DELIVERED = [
+    'stator_messages_deliveries_total{kind="schedule",outcome="delivered"}',
+    'stator_scheduler_deliveries_total{outcome="delivered"}',
+]
 PUSH_DELAY = re.compile(r'stator_messages_push_delay_seconds_bucket\{(?=.*kind="schedule").*le="(.+?)".*\} (\d+)')
 
 
@@ -46,9 +50,9 @@ def recurring(due_ms):
 class Node:
     """A node with a queue, and the memory that it used before it had timers."""
 
-    def __init__(self, run, stator):
+    def __init__(self, run, stator, waiting=WAITING):
         self.stator, self.user = stator, create_event_user(stator)
-        self.url, self.waiting = create_queue(self.user), run.items(WAITING)
+        self.url, self.waiting = create_queue(self.user), run.items(waiting)
         self.seconds = math.ceil(run.seconds(ROUND_SECONDS))
         self.due = self.seconds * DUE_PER_SECOND
         self.empty_mib = self.stator.memory_mib()
@@ -84,7 +88,7 @@ class Node:
             raise BenchError(f"a timer fired {-min(lag)} ms early")
         percentiles = statistics.quantiles(lag, n=100, method="inclusive")
         return {
-            "database": "stator",
+            "database": self.stator.name,
             "workload": workload,
             "operations": len(ids),
             "failed": 0,
@@ -97,8 +101,8 @@ class Node:
 
 
 class Schedules(Node):
-    def __init__(self, run, stator):
-        super().__init__(run, stator)
+    def __init__(self, run, stator, waiting=WAITING):
+        super().__init__(run, stator, waiting)
         attributes = self.user.client("sqs").get_queue_attributes(QueueUrl=self.url, AttributeNames=["QueueArn"])
         arn, trust = attributes["Attributes"]["QueueArn"], trust_policy(Service="scheduler.amazonaws.com")
         self.target = {"Arn": arn, "RoleArn": create_role(stator.cluster, allow("sqs:SendMessage", arn), trust=trust)}
@@ -124,6 +128,11 @@ class Schedules(Node):
                 name, due_ms, _ = message["Body"].split()
                 worker.tally.received.append((name, int(due_ms), int(message["Attributes"][SENT])))
 
+    def _delivered(self):
+        """Reads the metrics only once, because that counts towards the node's CPU time."""
+        series = (line.rpartition(" ") for line in self.stator.cluster.nodes[0].metrics().splitlines())
+        return sum(float(value) for name, _, value in series if name in DELIVERED)
+
     def _push_delays(self):
         """Returns the cumulative counts of the node's histogram, by their bounds in milliseconds."""
         return {float(le) * 1e3: int(count) for le, count in PUSH_DELAY.findall(self.stator.cluster.nodes[0].metrics())}
@@ -132,13 +141,12 @@ class Schedules(Node):
         """The queue is read only afterwards, so that the timers have the machine to themselves."""
         first_second = math.ceil(time.time() + 3 * self.due / self.created_per_second + 3)
         tally, _ = self._create(f"{workload}-{round_number}", timing_of, self.due, first_second)
-        cluster = self.stator.cluster
-        delivered, delays = cluster.metric(DELIVERED), self._push_delays()
+        delivered, delays = self._delivered(), self._push_delays()
         if (pause := first_second - 0.5 - time.time()) < 0:
             raise BenchError("the first schedules were due before the last were created. Is the machine idle?")
         time.sleep(pause)
         cpu = self.stator.usage()[0]
-        growth = self.watch(lambda: cluster.metric(DELIVERED) >= delivered + self.due)
+        growth = self.watch(lambda: self._delivered() >= delivered + self.due)
         cpu = self.stator.usage()[0] - cpu
         delays = {bound: count - delays.get(bound, 0) for bound, count in self._push_delays().items()}
         tally.add(self.in_lanes("sqs", self._drain, self.due)[0])

@@ -1,1 +1,1 @@
-"""The sections of `make bench ONLY=targets`. They use only flags and metrics that commit 537b14aa has too."""
+"""The sections of `make bench ONLY=targets`. A baseline needs only the flags and metrics of commit 537b14aa."""

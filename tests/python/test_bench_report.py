@@ -136,6 +136,14 @@ def test_target_table_has_both_builds_and_leaves_a_missing_value_empty():
     assert "not valid for Stator: the binary is a debug build" in warning
 
 
+def test_abuse_has_the_ratio_of_its_medians_and_the_sum_of_its_errors():
+    names, rounds = ("quiet_p99_ms", "abused_p99_ms", "errors"), [(1, 3, 0), (2, 8, 0), (4, 2, 7)]
+    samples = [sample("stator", "slow-backend", **dict(zip(names, values))) for values in rounds]
+    _, table = target_tables.render({"abusive-resources": section(*samples)})
+    assert cells(table, "Slow backend: abused p99")[1:] == ["3.0 ms", "", "1.50 × (0.50 to 4.00)"]
+    assert cells(table, "Slow backend: errors of the other resource") == ["0", "7", "", ""]
+
+
 def test_write_keeps_the_rest_of_the_page_and_the_sections_that_were_not_rerun(out):
     report.write(out, {"cluster": section(sample("stator", "put", failed=1), date="2026-01-01")})
     report.write(out, report.read(out) | {"node": section(sample("stator", "get"))})
