@@ -115,22 +115,7 @@ fn check_number(input: &[u8]) {
 /// Fuzzes the decoding of partition log entries, commands and outcomes sent between nodes, catalog changes and the
 /// catalog. Non-canonical encodings are allowed, because these bytes are never used as keys.
 pub fn entry(input: &[u8]) {
-    stator_lambda_model::state::register();
-    stator_dax_model::state::register();
-    stator_eventbridge_model::state::register();
-    stator_scheduler_service::state::register();
-    stator_api_gateway_model::state::register();
-    stator_acm_service::state::register();
-    stator_cloudfront_model::state::register();
-    stator_backup_model::state::register();
-    stator_cluster_backup_service::state::register();
-    stator_sqs_model::state::register();
-    stator_sns_model::state::register();
-    stator_firehose_service::state::register();
-    stator_object_events_service::state::register();
-    stator_step_functions_model::state::register();
-    stator_iam::register();
-    stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
+    stator_assembly::register_catalog_sections();
     if let Ok(entry) = decode_entry(input) {
         check_round_trip(&entry, decode_entry(&encode_entry(&entry)));
     }

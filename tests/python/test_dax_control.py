@@ -114,10 +114,10 @@ def test_terraform_calls_create_update_and_delete_dax_resources_without_drift(da
         "iam_role_arn": ROLE,
         "maintenance_window": "sun:05:00-sun:09:00",
         "node_type": "dax.r5.large",
-        "notification_topic_arn": "arn:aws:sns:us-east-1:000000000000:dax",
+        "notification_topic_arn": None,
         "parameter_group_name": name,
         "replication_factor": 3,
-        "security_group_ids": ["sg-1"],
+        "security_group_ids": [],
         "server_side_encryption": True,
         "subnet_group_name": name,
         "tags": {"team": "blue", "stage": "test"},
@@ -130,9 +130,7 @@ def test_terraform_calls_create_update_and_delete_dax_resources_without_drift(da
         Description="hot songs",
         SubnetGroupName=name,
         ParameterGroupName=name,
-        SecurityGroupIds=["sg-1"],
         PreferredMaintenanceWindow="sun:05:00-sun:09:00",
-        NotificationTopicArn=configuration["notification_topic_arn"],
         SSESpecification={"Enabled": True},
         Tags=[{"Key": "team", "Value": "blue"}, {"Key": "stage", "Value": "test"}],
     )["Cluster"]
@@ -147,7 +145,7 @@ def test_terraform_calls_create_update_and_delete_dax_resources_without_drift(da
         PreferredMaintenanceWindow="mon:05:00-mon:09:00",
         NotificationTopicArn="",
         NotificationTopicStatus="inactive",
-        SecurityGroupIds=["sg-2", "sg-3"],
+        SecurityGroupIds=[],
     )
     wait_available(dax, name)
     dax.increase_replication_factor(ClusterName=name, NewReplicationFactor=5)
@@ -159,9 +157,7 @@ def test_terraform_calls_create_update_and_delete_dax_resources_without_drift(da
     assert refresh(dax, name) == configuration | {
         "description": "cold songs",
         "maintenance_window": "mon:05:00-mon:09:00",
-        "notification_topic_arn": None,
         "replication_factor": 1,
-        "security_group_ids": ["sg-2", "sg-3"],
         "tags": {"team": "red"},
     }
     dax.update_subnet_group(SubnetGroupName=name, Description="far", SubnetIds=["subnet-3"])

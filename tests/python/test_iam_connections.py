@@ -166,8 +166,9 @@ def check_mapping(node, check, source, reads, **settings):
 
 @row("Table's stream to function")
 def map_table_stream(node, check):
-    stream = new_table(node, **STREAM)["LatestStreamArn"]
-    reads = on(stream, "dynamodb", "GetRecords GetShardIterator")
+    table = new_table(node, **STREAM)
+    stream = table["LatestStreamArn"]
+    reads = on(stream, "dynamodb", "GetRecords GetShardIterator") + on(table["TableArn"], "dynamodb", READS)
     check_mapping(node, check, stream, reads, StartingPosition="LATEST")
 
 
@@ -188,7 +189,8 @@ def map_kinesis_consumer(node, check):
     stream = new_kinesis_stream(node)
     registered = connect("kinesis", node).register_stream_consumer(StreamARN=stream, ConsumerName="reader")
     consumer = registered["Consumer"]["ConsumerARN"]
-    reads = on(stream, "kinesis", "GetRecords GetShardIterator") + on(consumer, "kinesis", "SubscribeToShard")
+    reads = on(stream, "kinesis", "GetRecords GetShardIterator SubscribeToShard")
+    reads += on(consumer, "kinesis", "SubscribeToShard")
     check_mapping(node, check, consumer, reads, StartingPosition="LATEST")
 
 
@@ -238,6 +240,57 @@ def set_function_log_group(node, check):
     check_function_settings(node, check, {"LoggingConfig": {"LogGroup": create_log_group(node)[0]}})
 
 
+def new_bus(node):
+    return connect("events", node).create_event_bus(Name=unique("bus"))["EventBusArn"]
+
+
+def new_destinations(node):
+    """Returns the ARN of a queue, topic, function, table, bucket and bus, each with the pair that writes to it."""
+    key = {"KeySchema": [{"AttributeName": "h", "KeyType": "HASH"}], "BillingMode": "PAY_PER_REQUEST"}
+    key["AttributeDefinitions"] = [{"AttributeName": "h", "AttributeType": "S"}]
+    table = connect("dynamodb", node).create_table(TableName=unique("table"), **key)["TableDescription"]["TableArn"]
+    queue, topic, function, bucket = Queue(node).arn, new_topic(node), new_function(node).arn, new_bucket(node)[1]
+    bus = new_bus(node)
+    return [
+        (queue, on(queue, "sqs", "SendMessage")),
+        (topic, on(topic, "sns", "Publish")),
+        (function, on(function, "lambda", "InvokeFunction")),
+        (table, on(table, "dynamodb", "PutItem")),
+        (bucket, on(f"{bucket}/aws/lambda/*", "s3", "PutObject")),
+        (bus, on(bus, "events", "PutEvents")),
+    ]
+
+
+@row("Mapping to failure destination")
+def set_mapping_destination(node, check):
+    stream = new_kinesis_stream(node)
+    for destination, write in new_destinations(node)[:5]:
+        function, settings = new_function(node), {"DestinationConfig": {"OnFailure": {"Destination": destination}}}
+        # These belong to the row of the source.
+        source = on(stream, "kinesis", "GetRecords GetShardIterator") + on(function.arn, "lambda", "InvokeFunction")
+        request = {"FunctionName": function.name, "EventSourceArn": stream, "StartingPosition": "LATEST"}
+        checks = {"refused_by": write, "unlisted": source}
+        created = check("lambda", "CreateEventSourceMapping", "*", request | settings | {"Enabled": False}, **checks)
+        mapping = {"UUID": created["UUID"]}
+        function.client.update_event_source_mapping(**mapping, DestinationConfig={"OnFailure": {}})
+        check("lambda", "UpdateEventSourceMapping", created["EventSourceMappingArn"], mapping | settings, **checks)
+
+
+@row("Function to destination")
+def set_function_destination(node, check):
+    function = new_function(node)
+    for operation in ("PutFunctionEventInvokeConfig", "UpdateFunctionEventInvokeConfig"):
+        for destination, write in new_destinations(node):
+            request = {"FunctionName": function.name, "DestinationConfig": {"OnFailure": {"Destination": destination}}}
+            check("lambda", operation, f"{function.arn}*", request, refused_by=write)
+
+
+@row("Function to dead-letter target")
+def set_dead_letter_target(node, check):
+    for target, write in new_destinations(node)[:2]:
+        check_function_settings(node, check, {"DeadLetterConfig": {"TargetArn": target}}, refused_by=write)
+
+
 def redrive_policy(queue):
     return {"RedrivePolicy": json.dumps({"deadLetterTargetArn": queue, "maxReceiveCount": 1})}
 
@@ -278,6 +331,27 @@ def set_subscription_redrive_policy(node, check):
     request = {"SubscriptionArn": subscribed["SubscriptionArn"], "AttributeName": "RedrivePolicy"}
     request["AttributeValue"] = json.dumps({"deadLetterTargetArn": Queue(node).arn})
     check("sns", "SetSubscriptionAttributes", topic, request, on(topic, "sns", "Subscribe"))
+
+
+def bus_rule(node):
+    """Returns the ARN of a new bus, and the settings and the ARN of a rule for all its events."""
+    bus = new_bus(node)
+    rule = {"Name": "all", "EventBusName": bus.split("/")[1], "EventPattern": json.dumps({"account": [ACCOUNT]})}
+    return bus, rule, arn("events", f"rule/{rule['EventBusName']}/all")
+
+
+@row("Bus to rule")
+def put_rule_on_bus(node, check):
+    bus, rule, rule_arn = bus_rule(node)
+    check("events", "PutRule", rule_arn, rule, refused_by=on(bus, "events", "PutRule"))
+
+
+@row("Bus to the target of a rule")
+def put_target_on_bus(node, check):
+    bus, rule, rule_arn = bus_rule(node)
+    connect("events", node).put_rule(**rule)
+    request = {"Rule": "all", "EventBusName": rule["EventBusName"], "Targets": [{"Id": "1", "Arn": Queue(node).arn}]}
+    check("events", "PutTargets", rule_arn, request, refused_by=on(bus, "events", "PutTargets"))
 
 
 def rule_settings(**more):
@@ -512,6 +586,13 @@ def set_machine_log_group(node, check):
     check_machine_settings(node, check, {"loggingConfiguration": logging}, needs=on(group, "logs", "PutLogEvents"))
 
 
+@row("State machine to activity")
+def set_machine_activity(node, check):
+    activity = connect("stepfunctions", node).create_activity(name=unique("activity"))["activityArn"]
+    settings = {"definition": definition(Type="Task", Resource=activity)}
+    check_machine_settings(node, check, settings, refused_by=on(activity, "states", "GetActivityTask"))
+
+
 def api_arn(path):
     return f"arn:aws:apigateway:{HOME}::{path}"
 
@@ -656,6 +737,23 @@ def associate_edge_function(node, check):
     check_distribution(check, config(behavior=behavior), needs=needs, refused_by=invoke)
 
 
+def merged(checked):
+    """Joins the requests of each operation, for rows whose action depends on the kind of resource."""
+    return {
+        (name, *(frozenset().union(*(one[column] for one in checked if one[0] == name)) for column in (1, 2)))
+        for name, _, _ in checked
+    }
+
+
+def test_mapping_is_refused_by_a_deny_of_direct_invocations(node):
+    function, direct = new_function(node), {"Bool": {"lambda:InvokedViaFunctionUrl": "false"}}
+    client = create_user(node, allow("lambda:*"), deny("lambda:InvokeFunction", **direct)).client("lambda")
+    with not_authorized("lambda:InvokeFunction"):
+        client.invoke(FunctionName=function.name)
+    with not_authorized("lambda:InvokeFunction"):
+        client.create_event_source_mapping(FunctionName=function.name, EventSourceArn=Queue(node).arn)
+
+
 def test_page_and_tests_have_the_same_rows():
     assert [name for name, _ in documented_rows(PAGE.read_text())] == list(ROWS)
 
@@ -664,4 +762,4 @@ def test_page_and_tests_have_the_same_rows():
 def test_connection_needs_exactly_the_permissions_on_the_page(node, caller, name):
     caller.checked.clear()
     ROWS[name](node, caller.check)
-    assert caller.checked == dict(documented_rows(PAGE.read_text()))[name]
+    assert merged(caller.checked) == dict(documented_rows(PAGE.read_text()))[name]

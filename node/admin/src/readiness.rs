@@ -10,7 +10,7 @@ use stator_catalog::{
 };
 use stator_cluster::{Impairment, NoMajority, Node};
 use stator_gateway::ReadinessCheck;
-use stator_lambda_model::state::{LambdaCatalog, ProcessingResult};
+use stator_lambda_model::state::{EventSource, LambdaCatalog, ProcessingResult};
 use stator_lambda_service::function_name;
 use stator_proto::admin::{FailingFunction, failing_function::Reason};
 use std::{
@@ -65,13 +65,13 @@ fn without_majority(node: &Node) -> Option<NoMajority> {
 /// Returns the functions that are failing to process the records of their event source mappings. For the mapping of a
 /// queue or a Kinesis stream, `table` is the source's ARN.
 pub fn failing_functions(catalog: &Catalog) -> Vec<FailingFunction> {
-    let of_streams = catalog.mappings().iter().filter(|mapping| mapping.runs());
-    let of_streams = of_streams.map(|one| (one.id, &one.settings.function, one.table_name.clone(), one.result));
-    let of_queues = catalog.queue_mappings().iter().filter(|mapping| mapping.enabled);
-    let of_queues = of_queues.map(|one| (one.id, &one.settings.function, one.queue_arn.clone(), one.result));
-    let of_kinesis = catalog.kinesis_mappings().iter().filter(|one| one.enabled && one.source(catalog).is_some());
-    let of_kinesis = of_kinesis.map(|one| (one.id, &one.settings.function, one.source_arn.clone(), one.result));
-    let failing = of_streams.chain(of_queues).chain(of_kinesis).filter_map(|(id, function, source, result)| {
+    let failing = catalog.mappings().iter().filter(|mapping| mapping.runs()).filter_map(|mapping| {
+        let (id, function, result) = (mapping.id, &mapping.settings.function, mapping.result);
+        let source = match &mapping.source {
+            EventSource::Table(source) => source.table_name.clone(),
+            EventSource::Queue(source) => source.arn.clone(),
+            EventSource::Kinesis(source) => source.find(catalog).map(|_| source.arn.clone())?,
+        };
         let function = function_name(function);
         let reason = match result {
             ProcessingResult::NoRecords | ProcessingResult::Ok => return None,

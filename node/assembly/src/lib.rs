@@ -1,11 +1,14 @@
-//! The only list of a node's services: their metadata in the catalog, their request handlers and their background jobs.
-//! The server binary and the simulation both use it, so neither can miss a service.
+//! Builds a node from the only list of its services, which is in `services.rs`. The server, the simulation and the
+//! fuzzer all use it, so none of them can miss a service.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod gateway;
+mod services;
 
 use prometheus_client::registry::Registry;
+use services::{JobContext, SERVICES};
+use stator_acm_service::AcmeSettings;
 use stator_backup_service::{Archive, ErrorLog};
 use stator_cluster::Node;
 use stator_environment::Network;
@@ -71,63 +74,38 @@ pub struct Workflows {
     invoker: Arc<dyn Invoker>,
 }
 
+/// The parts of a node that the services' background jobs use.
+pub struct JobBackends {
+    pub network: Arc<dyn Network>,
+    pub invoker: Arc<dyn Invoker>,
+    /// The log group for the errors of imports.
+    pub log: Arc<dyn ErrorLog>,
+    pub jsonata: Arc<dyn Jsonata>,
+    pub archive: Arc<Archive>,
+    /// The settings of the ACME client, or `None` if the node requests no certificates.
+    pub acme: Option<AcmeSettings>,
+    /// Whether the node is simulated, and therefore orders no certificates and writes no cluster backups.
+    pub is_simulated: bool,
+}
+
 /// Registers the decoders for the metadata that each service stores in the catalog (its catalog section). Must be
 /// called before a node is opened or a catalog is read. Idempotent.
 pub fn register_catalog_sections() {
-    stator_lambda_model::state::register();
-    stator_dax_model::state::register();
-    stator_backup_model::state::register();
-    stator_cluster_backup_service::state::register();
-    stator_sqs_model::state::register();
-    stator_sns_model::state::register();
-    stator_eventbridge_model::state::register();
-    stator_scheduler_service::state::register();
-    stator_api_gateway_model::state::register();
-    stator_acm_service::state::register();
-    stator_cloudfront_model::state::register();
-    stator_kinesis_model::state::register();
-    stator_firehose_service::state::register();
-    stator_object_events_service::state::register();
-    stator_step_functions_model::state::register();
-    stator_iam::register();
     stator_catalog::section::register::<stator_catalog::encryption::EncryptedNodes>();
+    SERVICES.iter().filter_map(|service| service.register_sections).for_each(|register| register());
 }
 
 /// Starts a node's background jobs. They stop when the node closes.
-pub fn start(
-    node: &Arc<Node>,
-    network: Arc<dyn Network>,
-    settings: &AllSettings,
-    (invoker, log): (Arc<dyn Invoker>, Arc<dyn ErrorLog>),
-    jsonata: Arc<dyn Jsonata>,
-    archive: &Arc<Archive>,
-    registry: &mut Registry,
-) -> Workflows {
+pub fn start(node: &Arc<Node>, settings: &AllSettings, backends: JobBackends, registry: &mut Registry) -> Workflows {
     node.run("transactions", Recovery::new(node.clone(), settings.transactions.clone(), registry).run());
     let mut jobs = Jobs::start(node, &settings.jobs, registry);
-    stator_dynamodb_service::start_jobs(&mut jobs, &settings.dynamodb, registry);
-    stator_global_tables_service::start_jobs(&mut jobs, &settings.global_tables, registry);
-    stator_auto_scaling_service::start_jobs(&jobs, &settings.auto_scaling);
-    stator_backup_service::start_jobs(&mut jobs, archive, network, log, registry);
-    let retention = settings.dynamodb.stream_retention();
-    stator_stream_archive_service::start_jobs(node, archive, &settings.stream_archive, retention, registry);
     let mut messaging = Messaging::new(&jobs, &settings.messaging, registry);
-    let buckets = archive.buckets.clone();
-    stator_lambda_service::start_jobs(&mut jobs, &mut messaging, &settings.lambda, invoker.clone(), buckets, registry);
-    stator_sqs_service::start_jobs(&mut messaging, registry);
-    stator_sns_service::start_jobs(&jobs, &mut messaging, &settings.sns);
-    stator_eventbridge_service::start_jobs(&jobs, &mut messaging, registry);
-    stator_scheduler_service::start_jobs(&jobs, &mut messaging, registry);
-    stator_kinesis_service::shards::start_jobs(&mut jobs, &mut messaging, registry);
-    stator_firehose_service::start_jobs(&mut jobs, &mut messaging, archive.buckets.clone(), registry);
-    let backlog_bytes_max = stator_kinesis_service::destination::backlog_bytes_max(settings.messaging.quota_bytes);
-    stator_kinesis_service::destination::start_jobs(&mut jobs, &messaging.messages, backlog_bytes_max, registry);
-    stator_object_events_service::start_jobs(&mut jobs, &mut messaging, archive.buckets.clone(), registry);
-    let tasks = GatewayTasks::new(registry);
-    let backends = stator_step_functions_service::Backends { tasks: tasks.clone(), jsonata };
-    let executions =
-        stator_step_functions_service::start_jobs(&mut jobs, &mut messaging, &settings.workflows, backends, registry);
+    let mut workflows = None;
+    for start_jobs in SERVICES.iter().filter_map(|service| service.start_jobs) {
+        let (jobs, messaging, workflows) = (&mut jobs, &mut messaging, &mut workflows);
+        start_jobs(JobContext { node, settings, backends: &backends, jobs, messaging, registry, workflows });
+    }
     messaging.start(&mut jobs, registry);
     jobs.start_monitor(registry);
-    Workflows { executions, tasks, invoker }
+    workflows.expect("Step Functions is in the list of services")
 }

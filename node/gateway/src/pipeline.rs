@@ -269,15 +269,14 @@ async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<
         handler.authorize(request, call)?;
     }
     let reply = handler.answer(request, call).await?;
-    if call.is_unsigned() && !call.is_decided.load(Ordering::Relaxed) {
-        return Err(Error::MissingAuthenticationToken.into());
+    if !call.is_decided.load(Ordering::Relaxed) {
+        if call.is_unsigned() {
+            return Err(Error::MissingAuthenticationToken.into());
+        }
+        let operation = H::operation(request).unwrap_or_default();
+        tracing::error!(service = H::NAME, %operation, "withheld a reply without an authorization decision");
+        return Err(Error::internal().into());
     }
-    debug_assert!(
-        call.is_decided.load(Ordering::Relaxed),
-        "{}:{} succeeded without an authorization decision",
-        H::NAME,
-        H::operation(request).unwrap_or_default()
-    );
     Ok(reply)
 }
 

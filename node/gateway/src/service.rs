@@ -60,8 +60,8 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Passes the request's IAM actions and resources to [`Call::authorize`]. The pipeline calls this before
     /// [`answer`](Handler::answer) for every admitted request. An operation that knows its resources only after parsing
-    /// calls [`Call::authorize`] from `answer` instead. A debug assertion fails if a request succeeds without a
-    /// decision.
+    /// calls [`Call::authorize`] from `answer` instead. The reply to a request without a decision is
+    /// withheld.
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error>;
 
     /// Executes the request. Also called for requests that failed authentication or admission control, because the

@@ -254,9 +254,8 @@ async fn request_that_repeats_a_resource_name_field_more_than_16_times_is_reject
     assert_eq!(fixture.bell.executed.load(Ordering::Relaxed), 1);
 }
 
-#[cfg(debug_assertions)]
 #[tokio::test]
-async fn request_that_succeeds_without_an_authorization_decision_fails_in_debug_builds() {
+async fn reply_to_a_request_without_an_authorization_decision_is_withheld() {
     let response = Fixture::start().await.call("Bell.Forget").await;
     assert!(response.starts_with("HTTP/1.1 500"), "{response}");
 }

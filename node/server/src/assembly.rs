@@ -26,7 +26,7 @@ use stator_admin::{
     client::{connect, endpoint},
     socket_path, unrestricted_notice,
 };
-use stator_assembly::Workflows;
+use stator_assembly::{JobBackends, Workflows};
 use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps, admin::text};
 use stator_dynamodb_service::tail::TailDeps;
@@ -276,11 +276,17 @@ fn start_services(
     let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
     let archive =
         node_settings.stores.open(node, data, opened.rows.space().clone(), split_bytes, scale, &mut opened.registry);
-    let (jsonata, for_jobs) = (Arc::new(Evaluators::new(&mut opened.registry)), functions.for_jobs());
-    let workflows =
-        stator_assembly::start(node, network.clone(), &settings, for_jobs, jsonata, &archive, &mut opened.registry);
-    stator_cluster_backup_service::start_jobs(node, &archive, &mut opened.registry);
-    stator_acm_service::start_jobs(node, node_settings.clients.web.acme.service(), &mut opened.registry);
+    let (invoker, log) = functions.for_jobs();
+    let backends = JobBackends {
+        network: network.clone(),
+        invoker,
+        log,
+        jsonata: Arc::new(Evaluators::new(&mut opened.registry)),
+        archive: archive.clone(),
+        acme: node_settings.clients.web.acme.service(),
+        is_simulated: false,
+    };
+    let workflows = stator_assembly::start(node, &settings, backends, &mut opened.registry);
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let usage = Usage::start(node, network.clone(), node_settings.events.usage.service(), &mut opened.registry);
     functions.meter(usage.clone());

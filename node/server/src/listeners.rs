@@ -58,7 +58,7 @@ pub fn serve(
     let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
     registry.register_collector(Box::new(metrics));
     let fetcher = trust::oidc_fetcher(environment.clone(), clients.oidc_ca_file.clone());
-    let oidc = Some(Verifier::new(environment.clone(), Box::new(fetcher), &mut registry));
+    let oidc = Some(Arc::new(Verifier::new(environment.clone(), Box::new(fetcher), &mut registry)));
     let connections = Connections::start(node, network, functions.clone(), &mut registry);
     let engine = Engine::new(environment.clone(), &mut registry);
     let probed_node = node.clone();

@@ -17,7 +17,7 @@ use crate::{
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
 use stator_assembly::{
-    AllSettings, Workflows,
+    AllSettings, JobBackends, Workflows,
     gateway::{Backends, build},
 };
 use stator_backup_service::Archive;
@@ -444,9 +444,16 @@ async fn start(
     let archive = stores.open(id, &node);
     let functions = Arc::new(Functions::new(world, &node, archive.buckets.clone()));
     let mut job_metrics = Registry::default();
-    let (for_jobs, jsonata) = ((functions.clone() as _, functions as _), Arc::new(InProcess));
-    let workflows =
-        stator_assembly::start(&node, network.clone(), settings, for_jobs, jsonata, &archive, &mut job_metrics);
+    let backends = JobBackends {
+        network: network.clone(),
+        invoker: functions.clone(),
+        log: functions,
+        jsonata: Arc::new(InProcess),
+        archive: archive.clone(),
+        acme: None,
+        is_simulated: true,
+    };
+    let workflows = stator_assembly::start(&node, settings, backends, &mut job_metrics);
     stator_dax_service::serve_cache_watches(&node, &*network);
     let accelerator =
         Accelerator::start(&node, &network, stator_dax_service::Settings::default(), &mut Registry::default());

@@ -9,7 +9,7 @@ use stator_catalog::{CatalogRefusal, Change, MappingId, StartingPosition};
 use stator_cluster::{Deadline, Node};
 use stator_environment::{BoxFuture, Buckets};
 use stator_item::{Lineage, NodeId};
-use stator_lambda_model::state::{LambdaCatalog, MappingChange, MappingSettings};
+use stator_lambda_model::state::{EventSource, LambdaCatalog, MappingChange, MappingSettings};
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_messaging::Messaging;
 use stator_workloads::{Answer, Failure, MappingOptions, Operation, Outcome, client::Delivery};
@@ -235,14 +235,12 @@ async fn put_mapping(world: &World, node: &Node, table: &str, shape: &MappingOpt
         ..MappingSettings::new(function)
     };
     let (table, stream, enabled) = (table.id, stream.label, shape.enabled);
-    let known = catalog.mappings().iter().find(|mapping| mapping.table == table).map(|mapping| mapping.id);
+    let known = catalog.table_mappings().iter().find(|mapping| mapping.source.table == table).map(|mapping| mapping.id);
     let change = match known {
-        Some(id) => MappingChange::Update { id, settings, enabled: Some(enabled) },
+        Some(id) => MappingChange::Update { id, expected: None, settings, enabled: Some(enabled) },
         None => MappingChange::Create {
             id: MappingId::of_random(u128::from(world.with_rng(crate::world::Rng::next_u64))),
-            table,
-            stream,
-            starting: StartingPosition::TrimHorizon,
+            source: EventSource::table(table, stream, StartingPosition::TrimHorizon),
             settings,
             enabled,
             tags: BTreeMap::new(),

@@ -31,7 +31,6 @@ resource "aws_dax_cluster" "songs" {
   node_type            = "dax.r5.large"
   replication_factor   = var.changed ? 3 : 1
   maintenance_window   = "sun:05:00-sun:09:00"
-  security_group_ids   = var.changed ? ["sg-2", "sg-3"] : ["sg-1"]
   parameter_group_name = aws_dax_parameter_group.songs.name
   subnet_group_name    = aws_dax_subnet_group.songs.name
   tags                 = var.changed ? { team = "red" } : { team = "blue", stage = "test" }

@@ -95,7 +95,7 @@ mod tests {
         ) {
             if let Some(hint) = RouteHint::parse(&text) {
                 prop_assert!(!hint.tokens.is_empty() && !hint.key.is_empty());
-                prop_assert!((1..=NODES_MAX).contains(&hint.nodes.len()));
+                prop_assert!(hint.nodes.len() <= NODES_MAX && !hint.nodes.contains(&String::new()));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     Catalog, CatalogRefusal, NodeInfo, Outcome, Stamp,
-    section::{Section, Unused},
+    section::{Backup, Section, Unused},
     step::done_if,
 };
 use serde::{Deserialize, Serialize};
@@ -96,6 +96,7 @@ pub struct EncryptionReport {
 
 impl Section for EncryptedNodes {
     const NUMBER: u8 = 111;
+    const BACKUP: Backup = Backup::Excluded("it describes the nodes of one cluster");
     type Change = EncryptionReport;
     type Outcome = Unused;
     type Refusal = Unused;

@@ -77,8 +77,8 @@ pub use resize::{ResizeChange, ResizePlan, Resizes};
 pub use resource_policy::{ExpectedPolicy, RESOURCE_POLICIES_BYTES_MAX, ResourcePolicy, ResourcePolicyChange};
 pub use routing::Routing;
 pub use scaling::{
-    SCALING_ACTIVITIES_MAX, SCALING_POLICIES_MAX, SCALING_TAGS_MAX, ScalableDimension, ScalableTarget, ScalingActivity,
-    ScalingCause, ScalingChange, ScalingPolicy, ScalingResource, SuspendedState, TargetTracking,
+    SCALING_ACTIVITIES_MAX, SCALING_POLICIES_MAX, ScalableDimension, ScalableTarget, ScalingActivity, ScalingCause,
+    ScalingChange, ScalingPolicy, ScalingResource, SuspendedState, TargetTracking,
 };
 pub use secret::Secret;
 pub use step::table_units_max;

@@ -4,6 +4,10 @@
 //! not depend on any service. Each payload carries its section's functions. Only decoding looks up a section by number,
 //! and it fails unless the process has [registered](register) that section.
 
+mod backup;
+
+pub use backup::{Backup, ResourceFunctions, Resources, Step, StoredResources};
+
 use crate::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp, TableDescription, archive::ChainId, deleted_secrets::Secrets,
     loading::NewTable,
@@ -37,6 +41,8 @@ pub trait Section: Data + Default + Record {
     /// The number that identifies this service's state in Raft logs and snapshots: at least [`NUMBER_MIN`], unique, and
     /// never reused.
     const NUMBER: u8;
+    /// How a cluster backup treats this state. There is no default, so that no service is left out by mistake.
+    const BACKUP: Backup;
     /// Lists the secrets in this state, such as keys and passwords. Nodes erase each from their files once a change has
     /// deleted or replaced it. A section with a [`Secret`](crate::Secret) must set this.
     const SECRETS: Option<fn(&Self, &mut Secrets)> = None;
@@ -179,6 +185,7 @@ pub(crate) const REFUSAL: usize = 2;
 /// The functions of a [`Section`], wrapped to take type-erased values.
 pub struct Vtable {
     pub(crate) number: u8,
+    backup: Backup,
     pub(crate) has_secrets: bool,
     pub(crate) add_secrets: fn(&Payload, &mut Secrets),
     codecs: [Codec; 3],
@@ -213,6 +220,7 @@ impl Vtable {
     pub const fn of<S: Section>() -> Vtable {
         Vtable {
             number: S::NUMBER,
+            backup: S::BACKUP,
             has_secrets: S::SECRETS.is_some(),
             add_secrets: |state, secrets| S::SECRETS.into_iter().for_each(|add| add(state.typed(), secrets)),
             codecs: [Codec::of::<S, S::Change>(), Codec::of::<S, S::Outcome>(), Codec::of::<S, S::Refusal>()],

@@ -5,7 +5,7 @@ use crate::{
     archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
     clone::NewIdentity,
     global_table::settings::SharedSettings,
-    section::{Data, Event, Section},
+    section::{Backup, Data, Event, Section},
     *,
 };
 use serde::{Deserialize, Serialize};
@@ -179,6 +179,7 @@ stator_format::first_version!(1, Bookmarks => "catalog's bookmarks");
 
 impl Section for Bookmarks {
     const NUMBER: u8 = 255;
+    const BACKUP: Backup = Backup::Excluded("it exists only in tests");
     type Change = TableId;
     type Outcome = usize;
     type Refusal = String;

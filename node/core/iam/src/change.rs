@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{ListedPolicy, Section},
+    section::{Backup, ListedPolicy, Section},
 };
 
 /// A change of the IAM section. It names an existing entity by its unique id, so that it cannot affect an entity that
@@ -41,6 +41,7 @@ pub enum IamChange {
 
 impl Section for Iam {
     const NUMBER: u8 = 104;
+    const BACKUP: Backup = Backup::Coordinated;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         state.entities().flat_map(Entity::keys).for_each(|key| secrets.add(&key.secret));
     });

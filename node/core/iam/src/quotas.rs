@@ -1,6 +1,7 @@
 //! IAM's default quotas. Sizes of policies are in characters other than white space.
 
 use crate::{Document, Entity, EntityKind, Iam, IamRefusal, Policies};
+use stator_aws::tags::TAGS_MAX;
 
 /// Maximum number of access keys of a user.
 pub const KEYS_PER_USER_MAX: usize = 2;
@@ -14,8 +15,6 @@ pub const VERSIONS_MAX: usize = 5;
 pub const POLICY_SIZE_MAX: usize = 6_144;
 /// Maximum size of a role's trust policy.
 pub const TRUST_POLICY_SIZE_MAX: usize = 2_048;
-/// Maximum number of tags of an entity.
-pub const TAGS_MAX: usize = 50;
 /// Maximum number of audiences of a provider.
 pub const CLIENT_IDS_MAX: usize = 100;
 /// Maximum number of thumbprints of a provider.

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, LinkedRegion, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{Event, Section, Unused},
+    section::{Backup, Event, Section, Unused},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -173,6 +173,7 @@ fn invalid(message: &str) -> CatalogRefusal {
 
 impl Section for Replication {
     const NUMBER: u8 = 110;
+    const BACKUP: Backup = Backup::Excluded("a restored cluster has no linked regions");
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         let transfers = state.transfers.values().map(|(_, registers)| registers);
         let registers = transfers.chain([&state.registers]).flat_map(|registers| registers.values());

@@ -147,7 +147,8 @@ fn change_that_exceeds_a_quota_is_refused() {
     for number in 0..quotas::entities_max(EntityKind::Group) {
         catalog.step(IamChange::Create(group(&number.to_string())).into(), &Stamp { now_ms: 1 }).unwrap();
     }
-    let tags = Update::Tag((0..=quotas::TAGS_MAX).map(|number| (number.to_string(), String::new())).collect());
+    let tags =
+        Update::Tag((0..=stator_aws::tags::TAGS_MAX).map(|number| (number.to_string(), String::new())).collect());
     let another_group = IamChange::Create(group("more")).into();
     for change in [update(&ada, add_key("C")), inline("b", "x".into()), update(&ada, tags), another_group] {
         assert!(matches!(refusal(&mut catalog, change), IamRefusal::LimitExceeded(_)));

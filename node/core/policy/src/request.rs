@@ -81,13 +81,23 @@ impl Keys {
     }
 
     /// Adds `aws:RequestTag/<key>` for each tag, and `aws:TagKeys`.
-    pub fn with_request_tags<'t>(mut self, tags: impl IntoIterator<Item = (&'t str, &'t str)>) -> Keys {
+    pub fn with_request_tags(mut self, tags: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Keys {
         let mut tag_keys = Vec::new();
         for (key, value) in tags {
-            self = self.with(&format!("aws:RequestTag/{key}"), [value]);
-            tag_keys.push(key);
+            self = self.with(&format!("aws:RequestTag/{}", key.as_ref()), [value.as_ref()]);
+            tag_keys.push(key.as_ref().to_owned());
         }
         self.with("aws:TagKeys", tag_keys)
+    }
+
+    /// Returns the keys of a request that sets tags.
+    pub fn tagging(tags: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Keys {
+        Keys::default().with_request_tags(tags)
+    }
+
+    /// Returns the keys of a request that removes the tags with these keys.
+    pub fn untagging(keys: &[String]) -> Keys {
+        Keys::default().with("aws:TagKeys", keys)
     }
 }
 

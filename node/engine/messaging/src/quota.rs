@@ -56,7 +56,9 @@ async fn measure_resources(node: &Node, kinds: &[u8], resources: &Arc<ResourceSi
             continue;
         };
         let (began, mut sizes) = (environment.clock.elapsed(), Some(BTreeMap::new()));
-        if metrics.stored_bytes.get() as u64 >= metrics.quota_bytes.get() as u64 / MEASURED_FROM_DIVISOR {
+        // The stored bytes may not include the latest writes yet, which would then be forgotten.
+        let used = resources.bytes.lock().values().sum::<u64>().max(metrics.stored_bytes.get() as u64);
+        if used >= metrics.quota_bytes.get() as u64 / MEASURED_FROM_DIVISOR {
             for partition in serving_partitions(node, table) {
                 if let Some(replica) = node.locator().replica(partition.id)
                     && let Some(so_far) = sizes.take()

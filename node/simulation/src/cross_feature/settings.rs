@@ -224,7 +224,10 @@ impl CrossFeature {
         let catalog = node.newest_catalog(node.deadline(CLIENT_TIMEOUT)).await;
         let table = catalog.table(TABLE).ok_or("the table does not exist")?;
         let label = table.stream().map(|stream| stream.label);
-        let former = catalog.mappings().iter().find(|one| one.table == table.id && Some(one.stream) != label);
+        let former = catalog
+            .table_mappings()
+            .iter()
+            .find(|one| one.source.table == table.id && Some(one.source.stream) != label);
         let Some(id) = former.map(|mapping| mapping.id) else { return Ok(()) };
         let delete = Change::from(MappingChange::Delete { id });
         node.change(delete, node.deadline(CLIENT_TIMEOUT)).await.map_err(|error| error.to_string())?;

@@ -10,8 +10,8 @@ use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
 use stator_cluster::Node;
 use stator_lambda_model::state::{
-    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
-    ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings, UploadedCode,
+    EventSource, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
+    MappingChange, MappingSettings, UploadedCode,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -209,17 +209,7 @@ pub(crate) async fn create_function(api: &Api, name: &str) -> Result<Arc<Node>, 
 
 async fn map_function(api: &Api) -> Result<(), String> {
     let node = create_function(api, FUNCTION).await?;
-    let mapping = QueueMappingChange::Create(Box::new(QueueMapping {
-        id: MappingId::of_random(1),
-        queue_arn: arn("sqs", MAPPED),
-        settings: QueueMappingSettings {
-            reports_failures: true,
-            ..QueueMappingSettings::new(functions::arn(FUNCTION))
-        },
-        enabled: true,
-        modified_ms: 0,
-        result: ProcessingResult::NoRecords,
-        tags: BTreeMap::new(),
-    }));
+    let settings = MappingSettings { reports_failures: true, ..MappingSettings::for_queue(functions::arn(FUNCTION)) };
+    let mapping = MappingChange::create(MappingId::of_random(1), EventSource::queue(arn("sqs", MAPPED)), settings);
     node.change(mapping.into(), node.deadline(Duration::from_secs(30))).await.map(drop).map_err(|it| it.to_string())
 }

@@ -13,9 +13,7 @@ use crate::functions::{self, delivery};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
-use stator_lambda_model::state::{
-    KinesisMapping, KinesisMappingChange, KinesisStart, MappingSettings, ProcessingResult, kinesis_source,
-};
+use stator_lambda_model::state::{EventSource, KinesisStart, MappingChange, MappingSettings, kinesis_source};
 use stator_workloads::client::Delivery;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,17 +67,9 @@ pub(super) async fn create(api: &Api) -> Result<(), String> {
     let stream = kinesis_source(&node.catalog(), &stream_arn).ok_or("the stream is not in the catalog")?.id;
     let settings = MappingSettings::new(functions::arn(NAME));
     let parallelization = 1 + api.cluster.world.with_rng(|rng| rng.below(2)) as u32;
-    let mapping = KinesisMappingChange::Create(Box::new(KinesisMapping {
-        id: MappingId::of_random(2),
-        source_arn: stream_arn,
-        stream,
-        start: KinesisStart::TrimHorizon,
-        settings: MappingSettings { reports_failures: true, parallelization, ..settings },
-        enabled: true,
-        modified_ms: 0,
-        result: ProcessingResult::NoRecords,
-        tags: BTreeMap::new(),
-    }));
+    let source = EventSource::kinesis(stream_arn, stream, KinesisStart::TrimHorizon);
+    let settings = MappingSettings { reports_failures: true, parallelization, ..settings };
+    let mapping = MappingChange::create(MappingId::of_random(2), source, settings);
     node.change(mapping.into(), node.deadline(Duration::from_secs(30))).await.map(drop).map_err(|it| it.to_string())
 }
 

@@ -25,7 +25,9 @@ use crate::functions::{BROKEN, Call, HEALTHY, arn};
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, MappingId, StartingPosition};
 use stator_dynamodb_model::api::Operation;
-use stator_lambda_model::state::{Destination, LambdaCatalog, MappingChange, MappingSettings, MappingState};
+use stator_lambda_model::state::{
+    Destination, EventSource, LambdaCatalog, MappingChange, MappingSettings, MappingState,
+};
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 use tokio::time::sleep;
 
@@ -56,7 +58,13 @@ async fn create_mapping(
     let stream = catalog.table(TABLE).and_then(|table| table.stream()).expect("the table has a stream").label;
     change_mapping(
         ctx,
-        MappingChange::Create { id, table, stream, starting, settings, enabled: true, tags: [].into() },
+        MappingChange::Create {
+            id,
+            source: EventSource::table(table, stream, starting),
+            settings,
+            enabled: true,
+            tags: [].into(),
+        },
     )
     .await;
     wait_for_state(ctx, id, Some(MappingState::Enabled)).await;
@@ -64,7 +72,7 @@ async fn create_mapping(
 }
 
 async fn update(ctx: &ScenarioContext, id: MappingId, settings: MappingSettings, enabled: bool) {
-    change_mapping(ctx, MappingChange::Update { id, settings, enabled: Some(enabled) }).await;
+    change_mapping(ctx, MappingChange::Update { id, expected: None, settings, enabled: Some(enabled) }).await;
     wait_for_state(ctx, id, Some(if enabled { MappingState::Enabled } else { MappingState::Disabled })).await;
 }
 
@@ -186,7 +194,11 @@ pub(super) fn trigger_lifecycle(seed: u64) -> ScenarioResult {
             received(ctx, HEALTHY, 3).await,
             vec![2, 3],
         ));
-        change_mapping(ctx, MappingChange::Update { id, settings: settings.clone(), enabled: Some(true) }).await;
+        change_mapping(
+            ctx,
+            MappingChange::Update { id, expected: None, settings: settings.clone(), enabled: Some(true) },
+        )
+        .await;
         result.record(check_eq(
             "values delivered after the trigger was enabled again",
             received(ctx, HEALTHY, 5).await,

@@ -6,7 +6,7 @@ use stator_catalog::{Change, MappingId, StartingPosition};
 use stator_cluster::progress::{WorkKind, WorkState};
 use stator_dynamodb_model::api::Operation;
 use stator_item::NodeId;
-use stator_lambda_model::state::{MappingChange, MappingSettings};
+use stator_lambda_model::state::{EventSource, MappingChange, MappingSettings};
 use stator_simulation::{
     cluster::Cluster,
     drain::{await_drained, reports},
@@ -60,9 +60,11 @@ async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
     let table = catalog.table("orders").expect("the table exists");
     let create = MappingChange::Create {
         id: MAPPING,
-        table: table.id,
-        stream: table.stream().expect("the table has a stream").label,
-        starting: StartingPosition::TrimHorizon,
+        source: EventSource::table(
+            table.id,
+            table.stream().expect("the table has a stream").label,
+            StartingPosition::TrimHorizon,
+        ),
         settings: MappingSettings::new(arn(BROKEN)),
         enabled: true,
         tags: [].into(),
@@ -84,6 +86,7 @@ async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
 
     let update = |function: &str, enabled: bool| MappingChange::Update {
         id: MAPPING,
+        expected: None,
         settings: MappingSettings::new(arn(function)),
         enabled: Some(enabled),
     };

@@ -18,9 +18,7 @@ pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
     let jobs = original.exports().in_progress().count()
         + original.imports().in_progress().count()
         + original.bulk_operations().in_progress().count();
-    let mappings = original.mappings().iter().filter(|mapping| mapping.enabled).count()
-        + original.queue_mappings().iter().filter(|mapping| mapping.enabled).count()
-        + original.kinesis_mappings().iter().filter(|mapping| mapping.enabled).count();
+    let mappings = original.mappings().iter().filter(|mapping| mapping.enabled).count();
     for (change, count) in [
         ("region links removed", original.regions().linked().len()),
         (

@@ -13,8 +13,6 @@ use std::collections::{BTreeMap, VecDeque};
 pub const SCALING_ACTIVITIES_MAX: usize = 50;
 /// Maximum number of scaling policies per scalable target.
 pub const SCALING_POLICIES_MAX: usize = 50;
-/// Maximum number of tags per scalable target.
-pub const SCALING_TAGS_MAX: usize = 50;
 
 /// Identifies the read or write capacity of a table or global index by name, like the API's `ResourceId` and
 /// `ScalableDimension`.

@@ -2,10 +2,11 @@
 
 use crate::{
     Billing, CapacityKind, CapacityUpdate, Catalog, CatalogRefusal, IndexStatus, IndexUpdate, Outcome,
-    SCALING_POLICIES_MAX, SCALING_TAGS_MAX, ScalableDimension, ScalableTarget, ScalingActivity, ScalingCause,
-    ScalingChange, ScalingPolicy, ScalingResource, Stamp, SuspendedState, TableDescription, TableStatus, TableUpdate,
-    TargetTracking, Throughput, global_table::settings::SharedTarget,
+    SCALING_POLICIES_MAX, ScalableDimension, ScalableTarget, ScalingActivity, ScalingCause, ScalingChange,
+    ScalingPolicy, ScalingResource, Stamp, SuspendedState, TableDescription, TableStatus, TableUpdate, TargetTracking,
+    Throughput, global_table::settings::SharedTarget,
 };
+use stator_aws::tags::TAGS_MAX;
 use stator_item::TableId;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -186,10 +187,9 @@ fn change_target_tags(
     let target = catalog.per_table.scalable_targets.values_mut().find(|target| target.number == number);
     let target = target.ok_or(CatalogRefusal::NoSuchTargetNumber(number))?;
     let mut tags = target.tags.clone();
-    tags.extend(set);
-    tags.retain(|name, _| !remove.contains(name));
-    if tags.len() > SCALING_TAGS_MAX {
-        return Err(CatalogRefusal::TooManyTags { max: SCALING_TAGS_MAX });
+    stator_aws::tags::apply(&mut tags, set, remove);
+    if tags.len() > TAGS_MAX {
+        return Err(CatalogRefusal::TooManyTags { max: TAGS_MAX });
     }
     target.tags = tags;
     Ok(Outcome::Done)

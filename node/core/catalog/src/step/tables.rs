@@ -7,11 +7,10 @@ use crate::{
     TableDescription, TableSpec, TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, placement,
     section::Event,
 };
+use stator_aws::tags::TAGS_MAX;
 use stator_item::{IndexNumber, NodeId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Maximum number of tags per table.
-const TAGS_MAX: usize = 50;
 const TOO_MANY_TAGS: &str = "Number of Tags exceed the current limit for the provided ResourceArn";
 
 impl Catalog {
@@ -294,8 +293,7 @@ impl Catalog {
             return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status });
         }
         let mut changed = TableDescription::clone(table);
-        changed.tags.extend(set);
-        changed.tags.retain(|tag, _| !remove.contains(tag));
+        stator_aws::tags::apply(&mut changed.tags, set, remove);
         if changed.tags.len() > TAGS_MAX {
             return Err(CatalogRefusal::Invalid(TOO_MANY_TAGS.to_owned()));
         }

@@ -128,7 +128,7 @@ fn request_tags_supply_a_key_for_each_tag_and_the_tag_keys() {
     let keys = ((), Keys::default().with_request_tags([("Team", "music"), ("stage", "test")]));
     assert_eq!(keys.values("aws:requesttag/team"), ["music"]);
     assert_eq!(keys.values("aws:tagkeys"), ["Team", "stage"]);
-    assert!(Keys::default().with_request_tags([]).values("aws:tagkeys").is_empty());
+    assert!(Keys::tagging([("", ""); 0]).values("aws:tagkeys").is_empty());
 }
 
 #[test]

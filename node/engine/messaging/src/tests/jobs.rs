@@ -133,7 +133,7 @@ fn quota_refuses_clients_until_messages_are_deleted_also_for_partitions_that_the
             accepted += 1;
         }
         assert_eq!(accepted, 5, "one entity gets about half of what clients may use");
-        let others = Vec::from_iter((1..=4).map(|number| entity(9, number << 60 | 2)));
+        let others = Vec::from_iter((1..=4).map(|number| entity(10 + number, QUEUE.token.0)));
         for other in others {
             sleep(6 * SECOND).await;
             assert!(append(other, large()).await.is_ok());

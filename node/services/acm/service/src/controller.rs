@@ -25,6 +25,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 const CATALOG_FAILURE_DELAY: Duration = Duration::from_secs(30);
 
 /// The certificate authority from which certificates are ordered.
+#[derive(Clone)]
 pub struct AcmeSettings {
     /// The `https` URL of the directory. It must be a valid URI.
     pub directory: String,

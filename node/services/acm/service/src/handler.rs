@@ -69,10 +69,6 @@ fn action(operation: Operation) -> Action<'static> {
     Action { service: SIGNING_NAME, name: operation.name() }
 }
 
-fn request_tags(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
 fn inspect(input: &ImportCertificateRequest, now_ms: u64) -> Result<(Vec<String>, Issued), String> {
     let mut chain = x509::parse_chain(&input.certificate)?;
     if chain.len() > 1 {
@@ -149,7 +145,7 @@ impl Request<'_> {
 
     async fn import(&self, input: ImportCertificateRequest) -> Answer<String> {
         let tags = api::tags_of(input.tags.as_deref().unwrap_or_default())?;
-        let (keys, is_new) = (request_tags(&tags), input.certificate_arn.is_none());
+        let (keys, is_new) = (Keys::tagging(&tags), input.certificate_arn.is_none());
         let base = match &input.certificate_arn {
             Some(_) if !tags.is_empty() => {
                 return Err(invalid("A reimport cannot set tags. Use AddTagsToCertificate."));
@@ -180,7 +176,7 @@ impl Request<'_> {
     async fn order(&self, input: RequestCertificateRequest) -> Answer<String> {
         let tags = api::tags_of(input.tags.as_deref().unwrap_or_default())?;
         let (names, acme) = api::requested(input)?;
-        let keys = request_tags(&tags).with("acm:DomainNames", &names);
+        let keys = Keys::tagging(&tags).with("acm:DomainNames", &names);
         let new = Box::new(Certificate { names, acme: Some(acme), ..self.new_certificate(tags, &keys)? });
         self.check_acme()?;
         let (gateway, arn) = (self.call.gateway, new.arn.clone());
@@ -208,7 +204,7 @@ impl Request<'_> {
 
     async fn tag(&self, input: AddTagsToCertificateRequest) -> Answer<()> {
         let (arn, tags) = (input.certificate_arn, api::tags_of(&input.tags)?);
-        self.existing(&arn, &request_tags(&tags))?;
+        self.existing(&arn, &Keys::tagging(&tags))?;
         let (set, remove) = match self.operation {
             Operation::AddTagsToCertificate => (tags, Vec::new()),
             _ => (Tags::new(), input.tags.into_iter().map(|tag| (tag.key, tag.value)).collect()),

@@ -9,10 +9,11 @@ pub use certificate::{Acme, Certificate, Issued, Order, Status};
 
 use serde::{Deserialize, Serialize};
 use stator_api_gateway_model::state::Apis;
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Secret, Stamp,
     deleted_secrets::Secrets,
-    section::{Event, Section, Unused},
+    section::{Backup, Event, Section, Unused},
 };
 use stator_cloudfront_model::state::Distributions;
 use std::{collections::BTreeMap, sync::Arc};
@@ -20,7 +21,6 @@ use std::{collections::BTreeMap, sync::Arc};
 const CERTIFICATES_MAX: usize = 500;
 /// The quota for the encoded section, of which every node has a copy. Orders may exceed it, so that renewals continue.
 const SECTION_BYTES_MAX: usize = 4 << 20;
-const TAGS_MAX: usize = 50;
 /// The period in which AWS recognizes a repeated `IdempotencyToken`.
 const IDEMPOTENCY_MS: u64 = 3_600_000;
 
@@ -188,6 +188,7 @@ fn changed(catalog: &Catalog, change: CertificateChange, now_ms: u64) -> Result<
 
 impl Section for Certificates {
     const NUMBER: u8 = 142;
+    const BACKUP: Backup = Backup::Coordinated;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         let issued = state.by_arn.values().filter_map(|one| Some(&one.issued.as_ref()?.private_key));
         let ordered = state.by_arn.values().filter_map(|one| Some(&one.acme.as_ref()?.order.as_ref()?.private_key));

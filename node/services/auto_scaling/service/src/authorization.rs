@@ -59,10 +59,10 @@ pub(crate) async fn authorize_change(
     let catalog = call.gateway.tables.newest(deadline).await;
     let (resource, keys) = match change {
         ScalingChange::ChangeTags { target, set, remove } => {
-            let keys = if remove.is_empty() { request_tags(set) } else { Keys::default().with("aws:TagKeys", remove) };
+            let keys = if remove.is_empty() { Keys::tagging(set) } else { Keys::untagging(remove) };
             return Ok(call.authorize_with(action(operation), &Target(Some(*target)), &keys)?);
         }
-        ScalingChange::Register { resource, tags, .. } => (resource, request_tags(tags)),
+        ScalingChange::Register { resource, tags, .. } => (resource, Keys::tagging(tags)),
         ScalingChange::Deregister { resource }
         | ScalingChange::PutPolicy { resource, .. }
         | ScalingChange::DeletePolicy { resource, .. } => (resource, Keys::default()),
@@ -74,8 +74,4 @@ pub(crate) async fn authorize_change(
     let target = Target(catalog.scalable_target(resource).map(|target| target.number));
     call.authorize_with(action(operation), &target, &keys)?;
     Rights(call).check_table(DynamoDbOperation::UpdateTable.name(), &resource.table, None)
-}
-
-fn request_tags(tags: &stator_aws::tags::Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }

@@ -11,7 +11,7 @@ use stator_api_gateway_model::state::{Apis, is_label};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{Section, Unused},
+    section::{Backup, Section, Unused},
 };
 use stator_lambda_model::state::LambdaCatalog;
 use std::{collections::BTreeMap, sync::Arc};
@@ -202,6 +202,7 @@ fn adds_deleted_version(write: &Write, catalog: &Catalog) -> bool {
 
 impl Section for Distributions {
     const NUMBER: u8 = 143;
+    const BACKUP: Backup = Backup::Coordinated;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         let origins = state.by_id.values().flat_map(|distribution| distribution.origins.values());
         origins.flat_map(|origin| &origin.custom_headers.0).for_each(|header| secrets.add(header));

@@ -51,7 +51,7 @@ impl Authorizer for Caller<'_, '_> {
         let keys = Keys::default().with_resource_tags(tags);
         let keys = match action {
             Operation::UntagResource => keys.with("aws:TagKeys", &change.remove),
-            _ => keys.with_request_tags(change.set.iter().map(|(key, value)| (key.as_str(), value.as_str()))),
+            _ => keys.with_request_tags(&change.set),
         };
         self.0.authorize_with(Action { service: SIGNING_NAME, name: action.name() }, &arn, &keys)
     }
@@ -60,6 +60,7 @@ impl Authorizer for Caller<'_, '_> {
         let keys = Keys::default().with_resource_tags(tags);
         self.0.authorize_with(Action { service: "lambda", name: "GetFunction" }, &arn, &keys)?;
         self.0.authorize_with(Action { service: "lambda", name: "EnableReplication" }, &arn, &keys)?;
+        let keys = (keys, stator_lambda_model::state::direct_invocation_keys());
         self.0.check_not_denied(Action { service: "lambda", name: "InvokeFunction" }, &arn, &keys)
     }
 

@@ -9,7 +9,7 @@ use crate::{
     files::{self, with_location},
     plan::{Plan, TableSource},
     state::{
-        ClusterBackup, ClusterBackupChange, FunctionSettings, RestoreOrigin, TableSettings, check_empty,
+        ClusterBackup, ClusterBackupChange, FunctionSettings, RestoreOrigin, Snapshot, TableSettings, check_empty,
         check_keys_are_not_shared, code_of, layout::code_key, replay,
     },
     stored_code,
@@ -20,6 +20,7 @@ use stator_catalog::{
     Catalog, Change, MappingId, Outcome, TableStatus,
     archive::{Restore, RestoreChange, RestoreProgress, RestoreSource},
     loading::NewTable,
+    section::Step,
 };
 use stator_cluster::{
     ChangeError, Node,
@@ -180,10 +181,17 @@ async fn check_cluster(catalog: &Catalog, archive: &Archive, plan: &Plan) -> Res
              statements. Start a new cluster with --region {region} --account-id {account_id}"
         ));
     }
+    independent_steps(&plan.snapshot, catalog)?;
     if plan.snapshot.tables.iter().any(|table| table.recovery_days.is_some() || table.schedule.is_some()) {
         archive.check().await?;
     }
     Ok(())
+}
+
+fn independent_steps(snapshot: &Snapshot, catalog: &Catalog) -> Result<Vec<Step>, ArchiveError> {
+    snapshot.independent.steps(catalog).or_else(|key| {
+        failure(format!("this version cannot read the {key} in the backup. Restore with the version that wrote it"))
+    })
 }
 
 struct Restorer<'a> {
@@ -263,7 +271,7 @@ impl Restorer<'_> {
             }
         }
         // State machines and APIs come after IAM, because they serve requests at once and need their roles.
-        let mut steps = snapshot.workflows.steps(&self.node.catalog());
+        let mut steps = independent_steps(snapshot, &self.node.catalog())?;
         steps.extend(snapshot.apis.steps(&self.node.catalog()));
         failed += self.apply_steps(steps).await?;
         // Schedules come after IAM, so that clients do not wait for a million of them.
@@ -456,14 +464,7 @@ fn summary(catalog: &Catalog, plan: &Plan) -> Vec<String> {
         }
     }
     lines.extend(events::summary(catalog, plan));
-    let (machines, activities) = plan.snapshot.workflows.restored_counts(catalog);
-    if machines + activities > 0 {
-        lines.push(format!(
-            "restored {} and {}. Backups have no executions",
-            text::counted(machines as u64, "state machines"),
-            text::counted(activities as u64, "activities")
-        ));
-    }
+    lines.extend(plan.snapshot.independent.summary(catalog));
     let api_ids = plan.snapshot.apis.restored_ids(catalog);
     if !api_ids.is_empty() {
         lines.push(format!("the restored APIs have their old ids: {}", api_ids.join(", ")));

@@ -6,6 +6,7 @@ pub mod events;
 pub mod file;
 mod kinesis;
 pub mod layout;
+pub mod mappings;
 pub mod replay;
 pub mod resolved;
 pub mod schedules;
@@ -13,7 +14,6 @@ mod section;
 mod snapshot;
 #[cfg(test)]
 mod tests;
-pub mod workflows;
 
 pub use section::{
     ClusterBackup, ClusterBackupChange, ClusterRestore, CopySchedule, RestoreOrigin, check_empty,

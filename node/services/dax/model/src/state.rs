@@ -5,17 +5,16 @@
 //! This crate is pure and deterministic. It knows neither the wire protocol nor the cache.
 
 use serde::{Deserialize, Serialize};
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{self, Section, Unused},
+    section::{self, Backup, Section, Unused},
 };
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-/// Maximum number of tags on a DAX cluster (DAX's quota).
-const TAGS_MAX: usize = 50;
 /// Maximum number of DAX events that the catalog keeps.
 const EVENTS_MAX: usize = 100;
 /// A TTL of 100 years, used for cached items that never expire.
@@ -408,6 +407,7 @@ stator_format::first_version!(1, DaxResources => "catalog's DAX resources");
 
 impl Section for DaxResources {
     const NUMBER: u8 = 105;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = DaxChange;
     type Outcome = Unused;
     type Refusal = DaxRefusal;

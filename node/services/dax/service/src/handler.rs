@@ -129,7 +129,7 @@ fn tag_keys(operation: Operation, body: &[u8]) -> Option<Keys> {
         _ => return None,
     };
     let pairs = tags.iter().map(|tag| (tag.key.as_str(), tag.value.as_deref().unwrap_or_default()));
-    Some(Keys::default().with_request_tags(pairs))
+    Some(Keys::tagging(pairs))
 }
 
 /// Authorizes DescribeClusters on each cluster that it names, or on `*` if it lists all.

@@ -13,9 +13,9 @@ pub mod transform;
 
 pub use generated::Operation;
 
-use crate::state::{BusRefusal, Buses, TAGS_MAX, Tags};
+use crate::state::{BusRefusal, Buses, Tags};
 use generated::{Tag, errors};
-use stator_aws::{Error, ErrorResponse, tags};
+use stator_aws::{Error, ErrorResponse, tags, tags::TAGS_MAX};
 use stator_catalog::CatalogRefusal;
 
 /// Returns a `ValidationException`.

@@ -15,16 +15,13 @@ use std::{
 
 /// The name of the bus that always exists. Only its rules can have schedules.
 pub const DEFAULT_BUS: &str = "default";
-/// The most tags on a bus or rule, as at AWS.
-pub const TAGS_MAX: usize = 50;
 /// The most targets of a rule, as at AWS.
 pub const TARGETS_MAX: usize = 5;
 
 /// The default bus until its first change. Its id is 0.
 static UNUSED_DEFAULT_BUS: LazyLock<Arc<Bus>> = LazyLock::new(Arc::default);
 
-/// The tags of a bus or rule, by key.
-pub type Tags = BTreeMap<String, String>;
+pub use stator_aws::tags::Tags;
 
 /// All buses.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -8,9 +8,10 @@ mod tests;
 pub use stream::*;
 
 use serde::{Deserialize, Serialize};
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{self, Event, Section, Unused},
+    section::{self, Backup, Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,8 +19,6 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const STREAMS_MAX: usize = 1_000;
 /// The most bytes in the settings and tags of all delivery streams, because every node has a copy of the catalog.
 pub const STREAMS_BYTES_MAX: usize = 8 << 20;
-/// The most tags of a delivery stream, as at AWS.
-pub const TAGS_MAX: usize = 50;
 
 /// All delivery streams of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -161,6 +160,7 @@ impl From<DeliveryStreams> for Vec<Arc<DeliveryStream>> {
 
 impl Section for DeliveryStreams {
     const NUMBER: u8 = 137;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = FirehoseChange;
     type Outcome = Unused;
     type Refusal = FirehoseRefusal;
@@ -197,8 +197,7 @@ fn apply(change: FirehoseChange, catalog: &mut Catalog, at: &Stamp) -> Result<Ou
         }
         FirehoseChange::Tag { id, set, remove } => {
             let mut stream = streams.copy_of(id)?;
-            stream.tags.retain(|key, _| !remove.contains(key));
-            stream.tags.extend(set);
+            stator_aws::tags::apply(&mut stream.tags, set, &remove);
             stream
         }
         FirehoseChange::Delete(id) => {

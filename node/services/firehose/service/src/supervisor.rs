@@ -99,6 +99,8 @@ impl<'a> Status<'a> {
         metrics.objects.inc_by(objects);
         metrics.delivered_records.inc_by(written);
         metrics.expired_records.inc_by(expired);
+        let detail = "a Firehose stream lost records that expired or were deleted";
+        self.shared.messages.environment.discard(("firehose", &self.label.name), "expired", expired, &detail);
         self.shared.states.lock().entry(self.id).or_default().objects += objects;
     }
 }

@@ -235,10 +235,6 @@ impl<'a> Worker<'a> {
         self.progress.pending = None;
         self.commit().await?;
         let expired = batches.iter().map(|batch| batch.records).sum::<u64>().saturating_sub(written);
-        if expired > 0 {
-            let stream = &view.stream.name;
-            tracing::error!(stream, records = expired, "a Firehose stream lost records that expired or were deleted");
-        }
         self.status.count(written, expired);
         Ok(())
     }

@@ -27,7 +27,7 @@ pub(crate) fn authorize_creation(
     boundary: Option<&str>,
 ) -> Result<Metadata, QueryError> {
     meta.tags = tags::validate(tags.unwrap_or_default())?;
-    let keys = tags::condition_keys(&meta.tags).with("iam:PermissionsBoundary", boundary);
+    let keys = Keys::tagging(&meta.tags).with("iam:PermissionsBoundary", boundary);
     let action = request.operation.name();
     request.authorize_action(action, &meta.arn, None, &keys)?;
     if !meta.tags.is_empty() {

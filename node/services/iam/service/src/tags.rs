@@ -24,10 +24,6 @@ pub(crate) fn validate(requested: Vec<wire::Tag>) -> Result<Tags, QueryError> {
     Ok(tags)
 }
 
-pub(crate) fn condition_keys(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
 /// Returns the keys of the target's tags. Does not authorize.
 fn stored_keys<'r>(request: &Request<'r>) -> Result<Vec<&'r String>, QueryError> {
     let (kind, name) = request.target_name()?;
@@ -44,14 +40,14 @@ pub(crate) fn tag(request: &Request<'_>) -> Result<Plan, QueryError> {
     let wire::TagUserRequest { tags } = request.input()?;
     let stored = stored_keys(request)?;
     let tags: Tags = validate(tags)?.into_iter().map(|(key, value)| (stored_spelling(&stored, key), value)).collect();
-    request.update(request.target_with(&condition_keys(&tags))?, Update::Tag(tags))
+    request.update(request.target_with(&Keys::tagging(&tags))?, Update::Tag(tags))
 }
 
 pub(crate) fn untag(request: &Request<'_>) -> Result<Plan, QueryError> {
     let wire::UntagUserRequest { tag_keys } = request.input()?;
     let stored = stored_keys(request)?;
     let keys: Vec<String> = tag_keys.into_iter().map(|key| stored_spelling(&stored, key)).collect();
-    let entity = request.target_with(&Keys::default().with("aws:TagKeys", &keys))?;
+    let entity = request.target_with(&Keys::untagging(&keys))?;
     request.update(entity, Update::Untag(keys))
 }
 

@@ -5,12 +5,11 @@
 
 mod function;
 mod function_changes;
-mod kinesis_mapping;
 mod layer;
 mod mapping;
 mod mapping_changes;
+mod mapping_source;
 mod provisioned;
-mod queue_mapping;
 mod refusal;
 mod resource;
 mod sections;
@@ -20,24 +19,22 @@ mod url;
 
 pub use function::*;
 pub use function_changes::check_tags;
-pub use kinesis_mapping::*;
 pub use layer::*;
 pub use mapping::*;
+pub use mapping_source::*;
 pub use provisioned::*;
-pub use queue_mapping::*;
 pub use refusal::*;
 pub use resource::{FunctionResource, direct_invocation_keys, version_arn};
 pub use sections::restore_function;
 pub use url::*;
 
 use stator_catalog::{Catalog, section};
+use std::marker::PhantomData;
 
 /// Enables this process to decode Lambda's sections of the catalog.
 pub fn register() {
     section::register::<Functions>();
     section::register::<Mappings>();
-    section::register::<QueueMappings>();
-    section::register::<KinesisMappings>();
     section::register::<Layers>();
     section::register::<FunctionUrls>();
     section::register::<ProvisionedConcurrency>();
@@ -49,14 +46,23 @@ pub trait LambdaCatalog {
     /// Returns all Lambda functions.
     fn functions(&self) -> &Functions;
 
-    /// Returns the event source mappings of tables' streams.
+    /// Returns all event source mappings.
     fn mappings(&self) -> &Mappings;
 
+    /// Returns the event source mappings of tables' streams.
+    fn table_mappings(&self) -> MappingsOf<'_, TableSource> {
+        MappingsOf(self.mappings(), PhantomData)
+    }
+
     /// Returns the event source mappings of queues.
-    fn queue_mappings(&self) -> &QueueMappings;
+    fn queue_mappings(&self) -> MappingsOf<'_, QueueSource> {
+        MappingsOf(self.mappings(), PhantomData)
+    }
 
     /// Returns the event source mappings of Kinesis streams.
-    fn kinesis_mappings(&self) -> &KinesisMappings;
+    fn kinesis_mappings(&self) -> MappingsOf<'_, KinesisSource> {
+        MappingsOf(self.mappings(), PhantomData)
+    }
 
     /// Returns all function URLs.
     fn function_urls(&self) -> &FunctionUrls;
@@ -79,14 +85,6 @@ impl LambdaCatalog for Catalog {
     }
 
     fn mappings(&self) -> &Mappings {
-        self.section()
-    }
-
-    fn queue_mappings(&self) -> &QueueMappings {
-        self.section()
-    }
-
-    fn kinesis_mappings(&self) -> &KinesisMappings {
         self.section()
     }
 

@@ -30,7 +30,7 @@ use stator_cluster::{Node, PartitionClient};
 use stator_environment::{AgeClock, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Consumer, PartitionLeader};
-use stator_lambda_model::state::LambdaCatalog;
+use stator_lambda_model::state::{EventSource, LambdaCatalog};
 use stator_messaging::Messages;
 use std::{
     collections::BTreeMap,
@@ -109,8 +109,8 @@ impl Consumer for Triggers {
 
     fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<MappingId>> {
         let mut by_table: BTreeMap<TableId, Vec<MappingId>> = BTreeMap::new();
-        for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_started()) {
-            by_table.entry(mapping.table).or_default().push(mapping.id);
+        for mapping in catalog.table_mappings().iter().filter(|mapping| mapping.has_started()) {
+            by_table.entry(mapping.source.table).or_default().push(mapping.id);
         }
         by_table
     }
@@ -149,4 +149,9 @@ impl Drop for BufferUsage {
     fn drop(&mut self) {
         self.set(0);
     }
+}
+
+/// Returns whether a mapping reads a table's stream or a Kinesis stream.
+pub(crate) fn has_stream_mappings(catalog: &Catalog) -> bool {
+    catalog.mappings().iter().any(|mapping| !matches!(mapping.source, EventSource::Queue(_)))
 }

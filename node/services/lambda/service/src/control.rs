@@ -1,12 +1,10 @@
 //! Dispatches Lambda API requests, and implements the operations that read or change functions.
 
 mod changes;
-pub(crate) mod kinesis_mappings;
 mod layers;
-mod mappings;
+pub(crate) mod mappings;
 mod permissions;
 mod provisioned;
-mod queue_mappings;
 mod tags;
 mod urls;
 

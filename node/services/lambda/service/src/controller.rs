@@ -9,11 +9,11 @@ use stator_commands::{
 };
 use stator_environment::InFlight;
 use stator_jobs::{broadcast_with_retired, change_catalog, watch_catalog};
-use stator_lambda_model::state::{LambdaCatalog, Mapping, MappingChange, MappingState};
+use stator_lambda_model::state::{LambdaCatalog, MappingChange, MappingState, TableMapping};
 use std::{sync::Arc, time::Duration};
 
 /// Returns whether the mapping has a change that its table's partitions have not completed yet.
-pub(crate) fn is_changing(mapping: &Mapping) -> bool {
+pub(crate) fn is_changing(mapping: &TableMapping) -> bool {
     !matches!(mapping.state, MappingState::Enabled | MappingState::Disabled)
 }
 
@@ -24,7 +24,7 @@ pub(crate) async fn run(node: Arc<Node>, poll_interval: Duration) {
         if !node.leads_catalog() {
             return;
         }
-        for mapping in node.catalog().mappings().iter().filter(|mapping| is_changing(mapping)).cloned() {
+        for mapping in node.catalog().table_mappings().iter().filter(is_changing) {
             let (id, leader) = (mapping.id, node.clone());
             let round = async move {
                 if let Err(refusal) = advance(&leader, &mapping).await {
@@ -39,21 +39,21 @@ pub(crate) async fn run(node: Arc<Node>, poll_interval: Duration) {
 
 /// Applies an event source mapping's pending state to all partitions of its table, then records completion in the
 /// catalog. That includes the retired partitions, which still have stream records.
-async fn advance(node: &Node, mapping: &Mapping) -> Result<(), Refusal> {
-    let (id, stream, starting) = (mapping.id, mapping.stream, mapping.starting);
+async fn advance(node: &Node, mapping: &TableMapping) -> Result<(), Refusal> {
+    let (id, stream, starting) = (mapping.id, mapping.source.stream, mapping.source.starting);
     match mapping.state {
         MappingState::Creating => {
             let is_disabled = !mapping.enabled;
             let begin = StartTrigger { mapping: id, stream, starting, is_disabled };
-            broadcast_with_retired(node, mapping.table, &begin).await?;
+            broadcast_with_retired(node, mapping.source.table, &begin).await?;
         }
         MappingState::Deleting => {
-            broadcast_with_retired(node, mapping.table, &TriggerChange::End { mapping: id }).await?;
+            broadcast_with_retired(node, mapping.source.table, &TriggerChange::End { mapping: id }).await?;
         }
         // Each partition's leader sees in the catalog that the mapping is being disabled, finishes its invocations, and
         // then marks the mapping as disabled in the partition.
         MappingState::Disabling => {
-            let triggers = broadcast_with_retired(node, mapping.table, &DescribeTrigger { mapping: id }).await?;
+            let triggers = broadcast_with_retired(node, mapping.source.table, &DescribeTrigger { mapping: id }).await?;
             if !triggers.into_iter().filter_map(|answer| answer.outcome).flatten().all(|trigger| trigger.is_disabled) {
                 return Ok(());
             }

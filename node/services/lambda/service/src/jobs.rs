@@ -17,7 +17,7 @@ use stator_cluster::{
 use stator_environment::{BoxFuture, Buckets};
 use stator_item::TableId;
 use stator_jobs::{Jobs, Scan, WorkSource, scan_partitions};
-use stator_lambda_model::state::{LambdaCatalog, Mapping};
+use stator_lambda_model::state::{LambdaCatalog, TableMapping};
 use stator_messaging::Messaging;
 use stator_partition::{cursors, resize::predecessors};
 use std::{collections::BTreeMap, sync::Arc};
@@ -58,8 +58,9 @@ struct FunctionWork;
 
 impl WorkSource for FunctionWork {
     fn in_catalog(&self, catalog: &Catalog, pending: &mut Vec<PendingWork>) {
-        for mapping in catalog.mappings().iter().filter(|mapping| controller::is_changing(mapping)) {
-            let name = format!("mapping {} of table {} ({})", mapping.id, mapping.table_name, mapping.state.name());
+        for mapping in catalog.table_mappings().iter().filter(controller::is_changing) {
+            let name =
+                format!("mapping {} of table {} ({})", mapping.id, mapping.source.table_name, mapping.state.name());
             pending.push(PendingWork::new(WorkId::new(WorkKind::Mapping, mapping.id.0), name).at(mapping.version));
         }
         pending_allocations(catalog, pending);
@@ -70,9 +71,9 @@ impl WorkSource for FunctionWork {
     fn on_node<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Vec<PendingWork>> {
         Box::pin(async move {
             let catalog = node.catalog();
-            let mut mappings: BTreeMap<TableId, Vec<&Mapping>> = BTreeMap::new();
-            for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_started()) {
-                mappings.entry(mapping.table).or_default().push(mapping);
+            let mut mappings: BTreeMap<TableId, Vec<TableMapping>> = BTreeMap::new();
+            for mapping in catalog.table_mappings().iter().filter(|mapping| mapping.has_started()) {
+                mappings.entry(mapping.source.table).or_default().push(mapping);
             }
             if mappings.is_empty() {
                 return Vec::new();
@@ -82,11 +83,11 @@ impl WorkSource for FunctionWork {
     }
 }
 
-fn unprocessed_records(scan: &mut Scan, mappings: &BTreeMap<TableId, Vec<&Mapping>>) {
+fn unprocessed_records(scan: &mut Scan, mappings: &BTreeMap<TableId, Vec<TableMapping>>) {
     for mapping in mappings.get(&scan.replica.table_id()).into_iter().flatten() {
-        let Some(processed) = cursors::mapping(scan.state, mapping.id, mapping.stream) else { continue };
+        let Some(processed) = cursors::mapping(scan.state, mapping.id, mapping.source.stream) else { continue };
         let function = function_name(&mapping.settings.function);
-        let name = || format!("mapping {} from table {} to function {function}", mapping.id, mapping.table_name);
+        let name = || format!("mapping {} from table {} to function {function}", mapping.id, mapping.source.table_name);
         let work = scan.log(WorkKind::Mapping, mapping.id.0, processed.0, name);
         // A successor of a split waits for its predecessor, which reports its own records.
         let is_waiting = !cursors::has_session(scan.state, mapping.id)

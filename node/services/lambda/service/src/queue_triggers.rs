@@ -27,7 +27,7 @@ use stator_environment::{BoxFuture, InFlight};
 use stator_jobs::{Jobs, MONITOR_INTERVAL, WorkSource, change_catalog, watch_catalog};
 use stator_lambda_model::{
     api::FunctionReference,
-    state::{LambdaCatalog, ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings},
+    state::{LambdaCatalog, MappingChange, MappingSettings, ProcessingResult, QueueMapping},
     trigger::Filter,
 };
 use stator_messages::Mode;
@@ -69,7 +69,7 @@ struct QueueTriggers {
 
 /// Everything that a poller needs from the catalog.
 struct Source {
-    settings: QueueMappingSettings,
+    settings: MappingSettings,
     filter: Filter,
     queue: Arc<Queue>,
     queue_arn: String,
@@ -126,8 +126,8 @@ impl QueueTriggers {
     fn reconcile(self: &Arc<Self>, pollers: &Pollers, results: &Arc<InFlight<MappingId>>) {
         let (catalog, environment) = (self.node.catalog(), self.node.environment());
         let (table, now) = (known_system_table(&*self.node, SystemTable::MESSAGES), environment.clock.elapsed());
-        let is_local = |mapping: &&Arc<QueueMapping>| {
-            let queue = catalog.section::<Queues>().get(mapping.queue_name()).filter(|_| mapping.enabled);
+        let is_local = |mapping: &QueueMapping| {
+            let queue = catalog.section::<Queues>().get(mapping.source.name()).filter(|_| mapping.enabled);
             table.zip(queue).is_some_and(|(table, queue)| self.node.leads(table, queue.entity.token))
         };
         let mut all = pollers.0.lock();
@@ -142,7 +142,8 @@ impl QueueTriggers {
                 running.update(self.source(&catalog, mapping.id));
             }
             if let Some(result) = running.poller.result().filter(|result| *result != mapping.result) {
-                let (node, change) = (self.node.clone(), Change::from(QueueMappingChange::Result(mapping.id, result)));
+                let (node, change) =
+                    (self.node.clone(), Change::from(MappingChange::Result { id: mapping.id, result }));
                 results.spawn(&*environment.tasks, "mapping result", mapping.id, async move {
                     if let Err(refusal) = change_catalog(&node, change).await {
                         tracing::debug!(%refusal, "cannot record the result of an event source mapping; will retry");
@@ -166,7 +167,7 @@ impl QueueTriggers {
         let problem = |reason: &str| (ProcessingResult::Problem, reason.to_owned());
         let mapping = catalog.queue_mappings().get(id).filter(|mapping| mapping.enabled);
         let mapping = mapping.ok_or_else(|| problem("it is disabled"))?;
-        let queue = catalog.section::<Queues>().get(mapping.queue_name());
+        let queue = catalog.section::<Queues>().get(mapping.source.name());
         let (queue, settings) = (queue.ok_or_else(|| problem("the queue does not exist"))?, &mapping.settings);
         let reference = FunctionReference::parse(&settings.function).filter(|one| versions_of(catalog, one).is_some());
         let function = reference.and_then(|reference| catalog.functions().get(&reference.name));
@@ -181,7 +182,7 @@ impl QueueTriggers {
             filter: filter.map_err(|error| problem(&error.to_string()))?,
             settings: settings.clone(),
             queue: queue.clone(),
-            queue_arn: mapping.queue_arn.clone(),
+            queue_arn: mapping.source.arn.clone(),
             owner,
             allows_recursion: function.allows_recursion,
         })
@@ -214,7 +215,7 @@ impl WorkSource for Pollers {
                 all.iter().filter(|poller| poller.result().is_some_and(|result| result != ProcessingResult::Ok))
             {
                 let Some(mapping) = catalog.queue_mappings().get(poller.id) else { continue };
-                let Some(queue) = catalog.section::<Queues>().get(mapping.queue_name()) else { continue };
+                let Some(queue) = catalog.section::<Queues>().get(mapping.source.name()) else { continue };
                 let (id, function) =
                     (WorkId::new(WorkKind::Events, poller.id.0), function_name(&mapping.settings.function));
                 match poller.triggers.messages.inspect(queue.entity, Mode::Pull, 0, deadline).await {

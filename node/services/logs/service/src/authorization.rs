@@ -100,11 +100,7 @@ pub(crate) async fn authorize(logs: &Logs, operation: Operation, call: &Call<'_>
         GroupResource { name: name.to_owned(), stream: stream.as_deref(), tags: tags_by_group.get(name) }
     };
     let change = tag_change(operation, &call.admitted()?.body.bytes).unwrap_or_default();
-    let keys = if change.remove.is_empty() {
-        Keys::default().with_request_tags(change.set.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-    } else {
-        Keys::default().with("aws:TagKeys", &change.remove)
-    };
+    let keys = if change.remove.is_empty() { Keys::tagging(&change.set) } else { Keys::untagging(&change.remove) };
     call.authorize_fields_with(action(operation), fields, resource, &keys)?;
     if operation == Operation::CreateLogGroup && !change.set.is_empty() {
         // As at AWS, either of the two actions allows creating a group with tags.

@@ -20,8 +20,6 @@ pub const TOPICS_MAX: usize = 10_000;
 pub const SUBSCRIPTIONS_MAX: usize = 1_000;
 /// The most subscriptions of a topic that have a filter policy. This is AWS's default quota.
 pub const FILTER_POLICIES_MAX: usize = 200;
-/// The most tags of a topic.
-pub const TAGS_MAX: usize = 50;
 /// The largest definition of a topic with its subscriptions, so that one catalog change can restore it.
 pub const TOPIC_BYTES_MAX: usize = 1 << 20;
 /// The largest size of all definitions, because every node holds them.

@@ -9,7 +9,7 @@ pub use queue::*;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
-    section::{self, ListedPolicy, Section, Unused},
+    section::{self, Backup, ListedPolicy, Section, Unused},
 };
 use stator_messages::{DeadLetter, EntityId, Settings};
 use std::{collections::BTreeMap, sync::Arc};
@@ -149,6 +149,7 @@ impl From<Queues> for Vec<Arc<Queue>> {
 
 impl Section for Queues {
     const NUMBER: u8 = 130;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = QueueChange;
     type Outcome = Unused;
     type Refusal = QueueRefusal;

@@ -3,6 +3,7 @@
 //!
 //! All times are in milliseconds since the Unix epoch.
 
+mod backup;
 mod change;
 #[cfg(test)]
 mod tests;
@@ -22,11 +23,8 @@ use std::{
 
 /// The most bytes of all state machines and activities together, because every node keeps the catalog in memory.
 pub const SECTION_BYTES_MAX: usize = 16 << 20;
-/// The most tags of one resource, as at AWS.
-pub const TAGS_MAX: usize = 50;
 
-/// The tags of a resource, by key.
-pub type Tags = BTreeMap<String, String>;
+pub use stator_aws::tags::Tags;
 
 /// All state machines and activities. Read it with `catalog.section::<Workflows>()`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ use stator_aws::{
 };
 use stator_gateway::{Call, Category, ErrorReply, Gateway, Handler, ReplyBody, RequestId, Service, is_query, reply};
 use stator_oidc::Verifier;
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);
 /// Maximum size of a request body. It fits the largest request of any STS action, which has a SAML assertion of
@@ -27,7 +27,7 @@ const XML: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 /// The STS service. Without a verifier, AssumeRoleWithWebIdentity is unavailable.
-pub struct Sts(pub Option<Verifier>);
+pub struct Sts(pub Option<Arc<Verifier>>);
 
 /// The state of one STS request.
 pub struct StsRequest {
@@ -72,7 +72,7 @@ impl Handler for Sts {
             }
             Operation::AssumeRoleWithWebIdentity => {
                 let input = parameters.input()?;
-                let output = web_identity::assume_role(call, self.0.as_ref(), input).await?;
+                let output = web_identity::assume_role(call, self.0.as_deref(), input).await?;
                 envelope.with_output(&output)?
             }
             Operation::GetAccessKeyInfo => envelope.with_output(&access_keys::info(call, &parameters.input()?)?)?,

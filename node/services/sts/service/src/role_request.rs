@@ -6,7 +6,11 @@ use crate::{
     api::generated::{AssumedRoleUser, PolicyDescriptorType, SIGNING_NAME, errors::MALFORMED_POLICY_DOCUMENT},
     credentials::{Issued, issue},
 };
-use stator_aws::{Error, query::QueryError, tags::is_tag_text};
+use stator_aws::{
+    Error,
+    query::QueryError,
+    tags::{TAGS_MAX, is_tag_text},
+};
 use stator_gateway::{Action, Call, Keys};
 use stator_iam::{
     Iam, Role,
@@ -17,7 +21,6 @@ use stator_policy::{Caller, Kind, Policy};
 /// The default duration of a role session, and the maximum for a session that another role session creates.
 const HOUR_SECONDS: u64 = 3_600;
 const POLICY_ARNS_MAX: usize = 10;
-const TAGS_MAX: usize = 50;
 const TAG_KEY_CHARACTERS_MAX: usize = 128;
 const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
@@ -134,7 +137,7 @@ impl RoleRequest {
             .with("sts:ExternalId", self.external_id.as_deref())
             .with("sts:SourceIdentity", session.source_identity.as_deref())
             .with("sts:TransitiveTagKeys", &session.transitive_tag_keys)
-            .with_request_tags(session.tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+            .with_request_tags(&session.tags);
         let actions = [
             Some(if federated.is_some() { "AssumeRoleWithWebIdentity" } else { "AssumeRole" }),
             (!session.tags.is_empty()).then_some("TagSession"),
@@ -164,7 +167,7 @@ impl RoleRequest {
         if key.is_empty() || !is_valid(&key, TAG_KEY_CHARACTERS_MAX) || !is_valid(&value, TAG_VALUE_CHARACTERS_MAX) {
             return Err(Error::validation("A session tag is too long or has invalid characters."));
         }
-        if key.to_ascii_lowercase().starts_with("aws:") {
+        if stator_aws::tags::is_reserved(&key) {
             return Err(Error::validation("The key of a session tag must not start with aws:."));
         }
         if self.tag_key(&key).is_some() {

@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, MappingId};
 use stator_cluster::Node;
 use stator_lambda_model::state::{
-    Destination, KinesisMapping, KinesisMappingChange, KinesisStart, LambdaCatalog, MappingSettings, ProcessingResult,
+    Destination, EventSource, KinesisStart, LambdaCatalog, MappingChange, MappingSettings, ProcessingResult,
     kinesis_source,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -69,25 +69,17 @@ impl<'c> Fixture<'c> {
     async fn map(&self, start: KinesisStart, settings: MappingSettings) -> MappingId {
         let id = MappingId::of_random(self.node.environment().random.next_u128());
         let stream = kinesis_source(&self.node.catalog(), &stream_arn()).expect("the stream exists").id;
-        let mapping = KinesisMapping {
-            id,
-            source_arn: stream_arn(),
-            stream,
-            start,
-            settings,
-            enabled: true,
-            modified_ms: 0,
-            result: ProcessingResult::NoRecords,
-            tags: BTreeMap::new(),
-        };
-        change(&self.node, KinesisMappingChange::Create(Box::new(mapping)).into()).await;
+        change(
+            &self.node,
+            MappingChange::create(id, EventSource::kinesis(stream_arn(), stream, start), settings).into(),
+        )
+        .await;
         id
     }
 
     async fn update(&self, id: MappingId, function: &str, enabled: bool) {
-        let known = self.node.catalog().kinesis_mappings().get(id).expect("the mapping exists").settings.clone();
-        let (expected, settings, enabled) = (Box::new(known), Box::new(calling(function)), Some(enabled));
-        change(&self.node, KinesisMappingChange::Update { id, expected, settings, enabled }.into()).await;
+        let (expected, settings, enabled) = (None, calling(function), Some(enabled));
+        change(&self.node, MappingChange::Update { id, expected, settings, enabled }.into()).await;
     }
 
     async fn wait_for_result(&self, id: MappingId, result: ProcessingResult) {
@@ -208,7 +200,7 @@ async fn check_changes(fixture: &Fixture<'_>, result: &mut ScenarioResult) {
     fixture.send(Request::Kinesis("DeleteResourcePolicy", json!({"ResourceARN": stream_arn()}))).await;
     result.record(check_eq("values of the new function", received(ctx, second, 3).await, vec![3]));
 
-    change(&fixture.node, KinesisMappingChange::Delete(id).into()).await;
+    change(&fixture.node, MappingChange::Delete { id }.into()).await;
     fixture.put(4).await;
     let remaining = format!("latest-{HEALTHY}");
     received(ctx, &remaining, 4).await;

@@ -14,7 +14,24 @@ use std::collections::BTreeMap;
 
 /// Fails if the resource may have a policy that cannot be read, because the explanation could then be wrong.
 pub(super) async fn read(client: &mut DynamoDb, resource: &str) -> Result<ResourceState, ServerError> {
-    let Some(arn) = Arn::parse(resource) else { return Ok(ResourceState::default()) };
+    let Some(arn) = Arn::parse(resource).filter(|arn| arn.resource != "*") else { return Ok(ResourceState::default()) };
+    match read_existing(client, resource, arn).await {
+        // The clients of these services report only the message.
+        Err(ServerError::Administration(message))
+            if ["does not exist", "not found"].iter().any(|it| message.contains(it)) =>
+        {
+            Ok(missing(resource))
+        }
+        outcome => outcome,
+    }
+}
+
+fn missing(resource: &str) -> ResourceState {
+    output::warning(&format!("{resource} does not exist, so it has no resource policy and no tags"));
+    ResourceState::default()
+}
+
+async fn read_existing(client: &mut DynamoDb, resource: &str, arn: Arn<'_>) -> Result<ResourceState, ServerError> {
     let text = |value: &Value| value.as_str().filter(|text| !["", "{}"].contains(text)).map(str::to_owned);
     let (policy, tags) = match arn.service {
         "dynamodb" => return read_table(client, resource).await,
@@ -38,14 +55,27 @@ pub(super) async fn read(client: &mut DynamoDb, resource: &str) -> Result<Resour
         }
         "sns" => return read_topic(client, resource).await,
         "execute-api" => {
-            let path = format!("/restapis/{}", arn.resource.split('/').next().unwrap_or_default());
-            if client.rest_client("apigateway").get(&path, "").await?.is_some_and(|api| text(&api["policy"]).is_some())
-            {
+            let (gateway, mut parts) = (client.rest_client("apigateway"), arn.resource.split('/'));
+            let (id, stage) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default().replace('$', "%24"));
+            let mut path = format!("/restapis/{id}");
+            let mut api = gateway.get(&path, "").await?;
+            if api.is_none() {
+                path = format!("/v2/apis/{id}");
+                api = gateway.get(&path, "").await?;
+            }
+            let api = api.unwrap_or_default();
+            if text(&api["policy"]).is_some() {
                 let reason =
                     "the API has a resource policy, which this command cannot evaluate: send the request instead";
                 return Err(ServerError::Administration(reason.to_owned()));
             }
-            (None, BTreeMap::new())
+            let mut tags = tags_of(&api["tags"]);
+            if !["", "*"].contains(&stage.as_str()) {
+                tags.extend(tags_of(
+                    &gateway.get(&format!("{path}/stages/{stage}"), "").await?.unwrap_or_default()["tags"],
+                ));
+            }
+            (None, tags)
         }
         _ => (None, BTreeMap::new()),
     };
@@ -97,8 +127,7 @@ async fn read_table(dynamodb: &mut DynamoDb, resource: &str) -> Result<ResourceS
     let Some((table, policy_holder)) = table_and_policy_holder(resource) else { return Ok(state) };
     let reply = dynamodb.call("GetResourcePolicy", json!({ "ResourceArn": policy_holder }).to_string()).await;
     if reply.as_ref().is_err_and(|refusal| refusal.name == "ResourceNotFoundException") {
-        output::warning(&format!("{policy_holder} does not exist, so it has no resource policy and no tags"));
-        return Ok(state);
+        return Ok(missing(policy_holder));
     }
     state.policy = match reply {
         Err(refusal) if refusal.name == "PolicyNotFoundException" => None,

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{ListedPolicy, Section, Unused},
+    section::{Backup, ListedPolicy, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -305,6 +305,7 @@ pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {
 // would run the operation a second time.
 impl Section for Apis {
     const NUMBER: u8 = 140;
+    const BACKUP: Backup = Backup::Coordinated;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         state.keys.values().for_each(|key| secrets.add(&key.value));
     });

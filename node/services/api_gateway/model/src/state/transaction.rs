@@ -7,13 +7,12 @@ use crate::state::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
-use stator_aws::arn::Owner;
+use stator_aws::{arn::Owner, tags::TAGS_MAX};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The maximum size of a change. It is one Raft entry, which must commit within one attempt of the catalog's client.
 pub(crate) const CHANGE_BYTES_MAX: usize = 4 << 20;
 // AWS's quotas.
-const TAGS_MAX: usize = 50;
 const PLANS_PER_KEY_MAX: usize = 10;
 const ALPHANUMERICS: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 

@@ -17,7 +17,7 @@ pub fn validated(tags: Option<StringMap>) -> Result<StringMap> {
         let fits = (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256;
         require(fits, "A tag's key must have 1 to 128 characters, and its value at most 256")?;
         require(is_tag_text(key) && is_tag_text(value), "Tags can have only letters, digits, spaces and _.:/=+-@")?;
-        require(!key.starts_with("aws:"), "Tag keys that start with 'aws:' are reserved")?;
+        require(!stator_aws::tags::is_reserved(key), "Tag keys that start with 'aws:' are reserved")?;
     }
     Ok(tags)
 }

@@ -16,7 +16,7 @@ pub fn check(tags: &StringMap) -> Result<()> {
     tags.iter().try_for_each(|(key, value)| {
         let fits = (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256;
         ensure(fits, "A tag needs a key of 1 to 128 characters, and a value of at most 256.")?;
-        ensure(!key.starts_with("aws:"), "A tag's key must not start with 'aws:'.")?;
+        ensure(!stator_aws::tags::is_reserved(key), "A tag's key must not start with 'aws:'.")?;
         ensure(is_tag_text(key) && is_tag_text(value), "A tag may have only letters, digits, spaces and _.:/=+-@.")
     })
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, JobId, Outcome, Stamp,
     loading::{self, BuildChange, NewTable},
-    section::{Event, Section, Unused},
+    section::{Backup, Event, Section, Unused},
 };
 use stator_item::NodeId;
 use std::sync::Arc;
@@ -99,6 +99,7 @@ stator_format::first_version!(1, Imports => "catalog's imports");
 
 impl Section for Imports {
     const NUMBER: u8 = 107;
+    const BACKUP: Backup = Backup::Excluded("a job belongs to the cluster that runs it");
     type Change = ImportChange;
     type Outcome = Unused;
     type Refusal = ImportRefusal;

@@ -7,12 +7,10 @@ use crate::api::{
 };
 use stator_aws::{
     rest::Response,
-    tags::{self, TagChange, Tags},
+    tags::{self, TAGS_MAX, TagChange, Tags},
 };
 use stator_cloudfront_model::state::{Distribution, Function, Write, distribution_arn, function_arn};
 use std::sync::Arc;
-
-const TAGS_MAX: usize = 50;
 
 enum Resource<'a> {
     Function(&'a Function),
@@ -64,8 +62,7 @@ fn existing<'a>(context: &'a Context<'_>, arn: &str, change: &TagChange) -> Answ
 
 fn apply(context: &Context<'_>, arn: &str, change: TagChange) -> Answer<Completion> {
     let (resource, mut tags) = existing(context, arn, &change)?;
-    tags.retain(|key, _| !change.remove.contains(key));
-    tags.extend(change.set);
+    stator_aws::tags::apply(&mut tags, change.set, &change.remove);
     check_count(tags.len())?;
     let write = match resource {
         Resource::Function(old) => Write::PutFunction(Arc::new(Function { tags, ..old.clone() })),

@@ -1,15 +1,11 @@
 //! Restores queues, topics, buses and schedules. Nothing that is restored runs by itself or calls an HTTP endpoint.
 
 use super::{Restorer, enable_mapping, failure};
-use crate::{
-    files, messages,
-    plan::Plan,
-    state::{ClusterBackup, events::Step},
-};
+use crate::{files, messages, plan::Plan, state::ClusterBackup};
 use futures::{StreamExt, stream};
 use stator_aws::arn::Owner;
 use stator_backup_service::ArchiveError;
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, section::Step};
 use stator_cluster::admin::text;
 use stator_eventbridge_model::state::Buses;
 use stator_firehose_service::state::{DeliveryStream, DeliveryStreams};
@@ -133,13 +129,13 @@ pub(super) fn summary(catalog: &Catalog, plan: &Plan) -> Vec<String> {
     let (events, mut lines) = (&plan.snapshot.events, Vec::from_iter(counts(catalog, plan)));
     for mapping in &events.queue_mappings {
         if mapping.enabled && catalog.queue_mappings().get(mapping.id).is_some_and(|known| !known.enabled) {
-            let source = format!("queue {}", mapping.queue_name());
+            let source = mapping.source_name();
             lines.push(enable_mapping(catalog, &source, &mapping.settings.function, mapping.id));
         }
     }
     for mapping in &events.kinesis_mappings {
         if mapping.enabled && catalog.kinesis_mappings().get(mapping.id).is_some_and(|known| !known.enabled) {
-            let source = format!("stream {}", mapping.stream_name());
+            let source = mapping.source_name();
             lines.push(enable_mapping(catalog, &source, &mapping.settings.function, mapping.id));
         }
     }

@@ -1,10 +1,9 @@
 //! The resources of API Gateway, ACM and CloudFront in a snapshot. A restore keeps their ids, URLs and ARNs.
 
-use crate::state::events::Step;
 use serde::{Deserialize, Serialize};
 use stator_acm_service::state::{Certificate, CertificateChange, Certificates};
 use stator_api_gateway_model::state::{ApiChange, ApiKey, Apis, Domain, StoredApi, StringMap, UsagePlan, Write};
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, section::Step};
 use stator_cloudfront_model::state::{self as cloudfront, Distribution, DistributionChange, Distributions};
 use std::sync::Arc;
 

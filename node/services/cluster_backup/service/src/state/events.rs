@@ -1,14 +1,15 @@
 //! The definitions of the event services in a snapshot, and the catalog changes that restore them. Schedules are not in
 //! the catalog: see [`schedules`](crate::state::schedules).
 
-use crate::state::kinesis::KinesisResources;
+use crate::state::{
+    kinesis::KinesisResources,
+    mappings::{self, StoredMapping, StoredQueue, StoredStream},
+};
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, Change, Secret};
+use stator_catalog::{Catalog, Change, Secret, section::Step};
 use stator_eventbridge_model::state::{Bus, BusChange, Buses, DEFAULT_BUS, Rule};
 use stator_firehose_service::state::{DeliveryStream, DeliveryStreams, FirehoseChange};
-use stator_lambda_model::state::{
-    KinesisMapping, KinesisMappingChange, LambdaCatalog, ProcessingResult, QueueMapping, QueueMappingChange,
-};
+use stator_lambda_model::state::LambdaCatalog;
 use stator_object_events_service::state::{BucketChange, BucketUpdate, Configuration, NotifyingBuckets};
 use stator_scheduler_service::state::{DEFAULT_GROUP, Group, GroupChange, Groups};
 use stator_sns_model::state::{Confirmation, ConfirmationState, Subscription, Topic, TopicChange, Topics};
@@ -25,10 +26,10 @@ pub struct EventResources {
     /// The queues.
     pub queues: Vec<Arc<Queue>>,
     /// The event source mappings of queues, without their last results.
-    pub queue_mappings: Vec<QueueMapping>,
+    pub queue_mappings: Vec<StoredMapping<StoredQueue>>,
     /// The event source mappings of existing Kinesis streams, without their last results and their positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub kinesis_mappings: Vec<KinesisMapping>,
+    pub kinesis_mappings: Vec<StoredMapping<StoredStream>>,
     /// The Kinesis streams, and the destinations of tables.
     #[serde(default, skip_serializing_if = "KinesisResources::is_empty")]
     pub kinesis: KinesisResources,
@@ -47,27 +48,15 @@ pub struct EventResources {
     pub bucket_rules: BTreeMap<String, Arc<Configuration>>,
 }
 
-/// The restore of one resource.
-#[derive(Debug)]
-pub struct Step {
-    /// The kind and the name of the resource, for the operator.
-    pub resource: String,
-    /// The change that restores the resource, or `None` if a client's resource has its name.
-    pub change: Option<Change>,
-}
-
 impl EventResources {
     /// Captures the definitions in `catalog`, including secrets.
     pub fn capture(catalog: &Catalog) -> EventResources {
-        // Leave out the result, so that a function that fails now and then causes no new snapshots.
-        let without_result =
-            |mapping: &Arc<QueueMapping>| QueueMapping { result: ProcessingResult::NoRecords, ..(**mapping).clone() };
         let mut schedule_groups = catalog.section::<Groups>().stored.clone();
         schedule_groups.retain(|_, group| !group.is_deleting);
         EventResources {
             queues: catalog.section::<Queues>().iter().cloned().collect(),
-            queue_mappings: catalog.queue_mappings().iter().map(without_result).collect(),
-            kinesis_mappings: kinesis_mappings(catalog),
+            queue_mappings: mappings::of_queues(catalog),
+            kinesis_mappings: mappings::of_streams(catalog),
             kinesis: KinesisResources::capture(catalog),
             delivery_streams: catalog.section::<DeliveryStreams>().iter().cloned().collect(),
             topics: catalog.section::<Topics>().iter().cloned().collect(),
@@ -127,9 +116,8 @@ impl EventResources {
                 add(format!("queue {}", queue.name), change);
             }
         }
-        for mapping in self.queue_mappings.iter().filter(|one| catalog.queue_mappings().get(one.id).is_none()) {
-            let change = QueueMappingChange::Create(Box::new(QueueMapping { enabled: false, ..mapping.clone() }));
-            add(format!("mapping {} of queue {}", mapping.id, mapping.queue_name()), Some(change.into()));
+        for step in self.queue_mappings.iter().filter_map(|mapping| mapping.step(catalog)) {
+            add(step.resource, step.change);
         }
         for stream in &self.delivery_streams {
             let known = catalog.section::<DeliveryStreams>().get(&stream.name);
@@ -157,24 +145,9 @@ impl EventResources {
         }
         steps.extend(bucket_steps(catalog, &self.bucket_rules, &random));
         // These come last, because a mapping needs its stream.
-        let missing = self.kinesis_mappings.iter().filter(|one| catalog.kinesis_mappings().get(one.id).is_none());
-        steps.extend(missing.map(|mapping| Step {
-            resource: format!("mapping {} of stream {}", mapping.id, mapping.stream_name()),
-            change: Some(
-                KinesisMappingChange::Create(Box::new(KinesisMapping { enabled: false, ..mapping.clone() })).into(),
-            ),
-        }));
+        steps.extend(self.kinesis_mappings.iter().filter_map(|mapping| mapping.step(catalog)));
         steps
     }
-}
-
-fn kinesis_mappings(catalog: &Catalog) -> Vec<KinesisMapping> {
-    let definition = |mapping: &Arc<KinesisMapping>| KinesisMapping {
-        start: mapping.start.in_empty_stream(),
-        result: ProcessingResult::NoRecords,
-        ..(**mapping).clone()
-    };
-    catalog.kinesis_mappings().iter().filter(|mapping| mapping.source(catalog).is_some()).map(definition).collect()
 }
 
 /// Returns whether the catalog has a queue, a mapping of a queue, a topic, a rule, or a bus or schedule group other
@@ -267,6 +240,7 @@ mod tests {
     use crate::state::{Snapshot, check_empty, tests::SNAPSHOT_2};
     use stator_catalog::testing;
     use stator_eventbridge_model::state::RuleChange;
+    use stator_lambda_model::state::{MappingChange, ProcessingResult};
     use stator_sns_model::state::Id;
     use std::cell::Cell;
 
@@ -387,27 +361,19 @@ mod tests {
     #[test]
     fn mapping_of_a_kinesis_stream_is_restored_disabled_and_without_its_positions() {
         use stator_kinesis_model::state::{NewStream, StreamChange, StreamId, StreamMode};
-        use stator_lambda_model::state::{KinesisStart, MappingSettings};
+        use stator_lambda_model::state::{EventSource, KinesisStart, MappingSettings};
         let (mut old, mut new, id, tags) = (new_cluster(), new_cluster(), StreamId(7), BTreeMap::new);
         let stream = NewStream { name: "s".into(), id, mode: StreamMode::OnDemand, shard_count: None, tags: tags() };
         testing::step_at(&mut old, StreamChange::Create(stream), 900).expect("the change is accepted");
-        let mapping = KinesisMapping {
-            id: stator_catalog::MappingId(1),
-            source_arn: EventResources::capture(&old).kinesis.streams[0].arn.clone(),
-            stream: id,
-            start: KinesisStart::Latest(Arc::new([(0, 9)].into())),
-            settings: MappingSettings::new("f".to_owned()),
-            enabled: true,
-            modified_ms: 1_000,
-            result: ProcessingResult::NoRecords,
-            tags: tags(),
-        };
-        let change = KinesisMappingChange::Create(Box::new(mapping.clone()));
+        let arn = EventResources::capture(&old).kinesis.streams[0].arn.clone();
+        let source = |ends| EventSource::kinesis(arn.clone(), id, KinesisStart::Latest(Arc::new(ends)));
+        let (mapping, settings) = (stator_catalog::MappingId(u128::MAX), MappingSettings::new("f".to_owned()));
+        let change = MappingChange::create(mapping, source([(0, 9)].into()), settings.clone());
         testing::step_at(&mut old, change, 900).expect("the change is accepted");
         let json = serde_json::to_vec(&EventResources::capture(&old)).expect("a snapshot is JSON");
         restore(&mut new, &serde_json::from_slice(&json).expect("the snapshot is readable"), true, usize::MAX);
-        let expected = KinesisMapping { enabled: false, start: KinesisStart::Latest(Arc::default()), ..mapping };
-        assert_eq!(new.kinesis_mappings().get(expected.id).map(|one| &**one), Some(&expected));
+        let restored = new.mappings().get(mapping).expect("the mapping is restored");
+        assert_eq!((&restored.source, &restored.settings, restored.enabled), (&source([].into()), &settings, false));
     }
 
     #[test]
@@ -415,7 +381,7 @@ mod tests {
         let (events, mut catalog) = (sample(), new_cluster());
         restore(&mut catalog, &events, true, usize::MAX);
         let before = EventResources::capture(&catalog);
-        let result = QueueMappingChange::Result(events.queue_mappings[0].id, ProcessingResult::Problem);
+        let result = MappingChange::Result { id: events.queue_mappings[0].id, result: ProcessingResult::Problem };
         testing::step_at(&mut catalog, result, 2_000).expect("the change is accepted");
         assert_eq!(EventResources::capture(&catalog), before);
     }

@@ -1,8 +1,7 @@
 //! The Kinesis streams and the tables' streaming destinations in a snapshot.
 
-use crate::state::events::Step;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, TableStatus};
+use stator_catalog::{Catalog, TableStatus, section::Step};
 use stator_kinesis_model::state::{
     DestinationUpdate, Precision, Stream, StreamChange, StreamId, StreamStatus, Streams,
 };

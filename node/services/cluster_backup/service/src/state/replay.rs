@@ -10,7 +10,9 @@ use stator_catalog::{
 use stator_dax_model::state::{DaxChange, DaxResource, DaxResources};
 use stator_dynamodb_model::api::operation::streams::label_text;
 use stator_iam::{Entity, EntityKind, Iam};
-use stator_lambda_model::state::{LambdaCatalog, MappingChange, ProvisionedChange, ProvisionedConcurrency, UrlChange};
+use stator_lambda_model::state::{
+    EventSource, LambdaCatalog, MappingChange, ProvisionedChange, ProvisionedConcurrency, UrlChange,
+};
 use std::sync::Arc;
 
 /// Returns the specification of the restored table. It has the resource policy and the tags, so that no request is
@@ -69,9 +71,7 @@ fn stream_change(catalog: &Catalog, table: &TableDescription, settings: &TableSe
     let mapping = settings.mappings.iter().find(|mapping| catalog.mappings().get(mapping.id).is_none())?;
     Some(Change::from(MappingChange::Create {
         id: mapping.id,
-        table: table.id,
-        stream: label,
-        starting: mapping.starting,
+        source: EventSource::table(table.id, label, mapping.starting),
         settings: mapping.settings.clone(),
         enabled: false,
         tags: mapping.tags.clone(),

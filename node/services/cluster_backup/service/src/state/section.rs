@@ -1,13 +1,13 @@
 //! The catalog section with the unfinished restore of the cluster and the schedule of the archive's copy.
 
-use crate::state::{apis, events, workflows::WorkflowResources};
+use crate::state::{apis, events};
 use serde::{Deserialize, Serialize};
 use stator_acm_service::state::Certificates;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     archive::RestoreChange,
     loading::NewTable,
-    section::{Event, Section, Unused},
+    section::{Backup, Event, Section, StoredResources, Unused},
 };
 use stator_cloudfront_model::state::Distributions;
 use stator_iam::{Entity, Iam, replication::Replication, restore_entity};
@@ -112,6 +112,7 @@ stator_catalog::section_from!(ClusterBackup: ClusterBackupChange => Change);
 
 impl Section for ClusterBackup {
     const NUMBER: u8 = 120;
+    const BACKUP: Backup = Backup::Excluded("it describes this cluster's own restore and archive");
     type Change = ClusterBackupChange;
     type Outcome = Unused;
     type Refusal = Unused;
@@ -216,16 +217,16 @@ pub fn check_empty(catalog: &Catalog) -> Result<(), String> {
         (catalog.layers().names().next().is_some(), "layers"),
         (events::has_resources(catalog), "queues, their mappings, topics, event buses, rules or schedule groups"),
         (apis::has_resources(catalog), "APIs, API keys or usage plans"),
-        (!WorkflowResources::capture(catalog).is_empty(), "state machines or activities"),
         (catalog.section::<Certificates>().iter().next().is_some(), "certificates"),
         (catalog.section::<Distributions>().iter().next().is_some(), "distributions"),
         (catalog.section::<Distributions>().functions().next().is_some(), "CloudFront functions"),
         (catalog.regions().linked().next().is_some(), "linked regions"),
         (catalog.section::<Replication>().is_started(), "shared its keys with another region"),
     ];
-    match contents.into_iter().find(|(exists, _)| *exists) {
+    let kind = contents.into_iter().find_map(|(exists, kind)| exists.then_some(kind));
+    match kind.or_else(|| StoredResources::kinds_in(catalog)) {
         None => Ok(()),
-        Some((_, kind)) => Err(format!(
+        Some(kind) => Err(format!(
             "this cluster is not empty: it has {kind}. Start a new cluster, or restore single tables with `stator \
              archive restore`"
         )),

@@ -2,9 +2,7 @@
 
 mod version_4;
 
-use crate::state::{
-    apis::ApiResources, events::EventResources, file::damaged, schedules::ScheduleFiles, workflows::WorkflowResources,
-};
+use crate::state::{apis::ApiResources, events::EventResources, file::damaged, schedules::ScheduleFiles};
 use serde::{Deserialize, Serialize};
 use stator_backup_model::archive::FileError;
 use stator_catalog::{
@@ -12,6 +10,7 @@ use stator_catalog::{
     StartingPosition, TableDescription, TableStatus,
     archive::{ChainId, ChainState},
     loading::is_loading,
+    section::StoredResources,
 };
 use stator_dax_model::state::DaxResources;
 use stator_iam::{Entity, Iam};
@@ -46,9 +45,9 @@ pub struct Snapshot {
     /// The APIs, API keys and usage plans of API Gateway.
     #[serde(default, skip_serializing_if = "ApiResources::is_empty")]
     pub apis: ApiResources,
-    /// The state machines and activities of Step Functions.
-    #[serde(default, skip_serializing_if = "WorkflowResources::is_empty")]
-    pub workflows: WorkflowResources,
+    /// The resources of the services that restore themselves.
+    #[serde(flatten)]
+    pub independent: StoredResources,
     /// Whether the cluster wrote [resolved times](crate::state::resolved). Early builds did not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_resolved_times: bool,
@@ -137,7 +136,7 @@ impl Snapshot {
             events: EventResources::capture(catalog),
             schedules: ScheduleFiles::default(),
             apis: ApiResources::capture(catalog),
-            workflows: WorkflowResources::capture(catalog),
+            independent: StoredResources::capture(catalog),
             has_resolved_times: false,
         }
     }
@@ -213,12 +212,14 @@ fn adopted_entities(catalog: &Catalog) -> Vec<Entity> {
 fn table_settings(catalog: &Catalog, table: &Arc<TableDescription>) -> TableSettings {
     let label = table.stream().map(|stream| stream.label);
     let policy = |stream| catalog.resource_policies().get(table.id, stream).map(|policy| policy.document.clone());
-    let mappings = catalog.mappings().iter().filter(|mapping| {
-        mapping.table == table.id && Some(mapping.stream) == label && mapping.state != MappingState::Deleting
+    let mappings = catalog.table_mappings().iter().filter(|mapping| {
+        mapping.source.table == table.id
+            && Some(mapping.source.stream) == label
+            && mapping.state != MappingState::Deleting
     });
     let mappings = mappings.map(|mapping| StreamMapping {
         id: mapping.id,
-        starting: mapping.starting,
+        starting: mapping.source.starting,
         settings: mapping.settings.clone(),
         enabled: mapping.enabled,
         tags: mapping.tags.clone(),

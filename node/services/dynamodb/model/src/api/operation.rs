@@ -40,7 +40,7 @@ pub mod write;
 pub use batch_execute_statement::{BatchExecuteStatement, FoundTables};
 pub use batch_get_item::BatchGetItem;
 pub use batch_write_item::BatchWriteItem;
-pub use condition_keys::{ConditionKeys, ItemAccess};
+pub use condition_keys::{ConditionKeys, ItemAccess, READ_ACTIONS};
 pub use delete_item::DeleteItem;
 pub use execute_statement::{ExecuteStatement, Execution};
 pub use execute_transaction::{ExecuteTransaction, Transaction};

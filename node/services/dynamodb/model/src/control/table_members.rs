@@ -3,13 +3,10 @@
 use crate::api::ApiError;
 use stator_aws::{
     reader::{Member, Members, Shape, StringRule, Structure},
-    tags::{self, TagError},
+    tags::{self, TAGS_MAX, TagError},
 };
 use stator_catalog::{BillingMode, OnDemandLimit, StreamUpdate, StreamView, TableClass, Throughput};
 use std::collections::BTreeMap;
-
-/// Maximum number of tags per table.
-const TAGS_MAX: usize = 50;
 
 const KEY_ATTRIBUTE_NAME: Shape = Shape::String(StringRule::Length(1, 255));
 const UNITS: Shape = Shape::Long { min: Some(1), max: None };

@@ -70,11 +70,7 @@ impl ChangeTags {
     /// Returns the request's `aws:RequestTag` and `aws:TagKeys` condition keys.
     pub fn condition_keys(&self) -> Keys {
         let TagChange { set, remove } = &self.tags;
-        if remove.is_empty() {
-            Keys::default().with_request_tags(set.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-        } else {
-            Keys::default().with("aws:TagKeys", remove)
-        }
+        if remove.is_empty() { Keys::tagging(set) } else { Keys::untagging(remove) }
     }
 
     /// Returns the catalog change that sets or removes the tags.

@@ -7,12 +7,9 @@ use stator_aws::{Error, arn::Owner};
 use stator_catalog::{Catalog, ResourcePolicy, StreamLabel, TableDescription};
 use stator_dynamodb_model::api::{
     ApiError, Operation, arn,
-    operation::{ItemAccess, TableAction, TableReference, streams::label_text},
+    operation::{ItemAccess, READ_ACTIONS, TableAction, TableReference, streams::label_text},
 };
 use stator_gateway::{ANY_RESOURCE, Action, Call, Context, EVERY_VALUE, Resource, find_tag};
-
-/// The actions that read items.
-const READ_ACTIONS: [&str; 5] = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
 
 /// The actions that a restore or a new replica needs on every item of the table that it creates. Source: Amazon
 /// DynamoDB Developer Guide, "Using IAM with DynamoDB backup and restore" and "Using IAM with global tables".

@@ -55,7 +55,7 @@ pub(super) async fn create_table(handler: &mut OperationHandler<'_>) -> Result<(
 /// with that name do not apply.
 fn authorize_creation(handler: &OperationHandler<'_>, input: &CreateTable) -> Result<(), ApiError> {
     let (arn, tags) = (handler.gateway.owner()?.table_arn(&input.table.name), &input.spec.tags);
-    let keys = Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    let keys = Keys::tagging(tags);
     let needed =
         [("CreateTable", true), ("TagResource", !tags.is_empty()), ("PutResourcePolicy", input.policy.is_some())];
     for (name, _) in needed.into_iter().filter(|(_, is_needed)| *is_needed) {

@@ -1,10 +1,11 @@
 //! The changes of buses and rules, and their limits.
 
-use crate::state::{Bus, Buses, DEFAULT_BUS, Rule, RuleSettings, TAGS_MAX, TARGETS_MAX, Tags, Target, TargetInput};
+use crate::state::{Bus, Buses, DEFAULT_BUS, Rule, RuleSettings, TARGETS_MAX, Tags, Target, TargetInput};
 use serde::{Deserialize, Serialize};
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{Event, Section, Unused},
+    section::{Backup, Event, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -113,6 +114,7 @@ pub enum BusRefusal {
 
 impl Section for Buses {
     const NUMBER: u8 = 132;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = BusChange;
     type Outcome = Unused;
     type Refusal = BusRefusal;
@@ -179,8 +181,7 @@ impl Buses {
                     }
                     None => &mut bus.tags,
                 };
-                tags.retain(|key, _| !remove.contains(key));
-                tags.extend(set);
+                stator_aws::tags::apply(tags, set, &remove);
                 at_most("tags on a resource", tags.len(), TAGS_MAX)?;
             }
             BusChange::Rule { bus, name, change } => self.change_rule(&bus, name, change, at)?,

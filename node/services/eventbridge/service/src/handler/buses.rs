@@ -94,12 +94,12 @@ impl Request<'_> {
 
     pub async fn tag(&self, input: TagResourceRequest) -> Answer<()> {
         let set = tags_of(&input.tags)?;
-        let keys = Keys::default().with_request_tags(set.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        let keys = Keys::tagging(&set);
         self.change_tags(&input.resource_arn, &keys, set, &[]).await
     }
 
     pub async fn untag(&self, input: UntagResourceRequest) -> Answer<()> {
-        let keys = Keys::default().with("aws:TagKeys", &input.tag_keys);
+        let keys = Keys::untagging(&input.tag_keys);
         self.change_tags(&input.resource_arn, &keys, Tags::new(), &input.tag_keys).await
     }
 

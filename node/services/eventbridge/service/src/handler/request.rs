@@ -70,7 +70,7 @@ impl Request<'_> {
 
     /// Authorizes an operation that creates a resource. As at AWS, its tags also need `events:TagResource`.
     pub fn authorize_creation(&self, resource: Named<'_>, keys: Keys, tags: &Tags) -> Result<(), Error> {
-        let keys = keys.with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        let keys = keys.with_request_tags(tags);
         self.authorize(&resource, &keys)?;
         if tags.is_empty() {
             Ok(())

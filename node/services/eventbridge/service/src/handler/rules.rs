@@ -2,7 +2,7 @@
 
 use super::{
     action,
-    request::{Answer, Request, page},
+    request::{Answer, Named, Request, page},
 };
 use crate::{delivery::PRINCIPAL, timers::next_run_ms};
 use serde_json::Value;
@@ -27,16 +27,22 @@ impl Request<'_> {
         let pattern = input.event_pattern.as_deref().filter(|text| !text.is_empty());
         let keys = pattern_keys(pattern);
         self.authorize_creation(named, keys.clone(), &tags)?;
+        self.check_bus_not_denied(named, &keys)?;
         if pattern.is_some() {
             // A pattern matches every value of a field that it lacks. AWS omits such a key, so only a `Deny` sees this.
             let missing = Keys::default().with(SOURCE_KEY, [EVERY_VALUE]).with(DETAIL_TYPE_KEY, [EVERY_VALUE]);
-            let keys = keys.with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+            let keys = keys.with_request_tags(&tags);
             self.call.check_not_denied(action(Operation::PutRule), &named, &(keys, missing))?;
         }
         let settings = settings_of(&input, named.bus)?;
         settings.role_arn.iter().try_for_each(|role| self.call.authorize_pass_role(role, PRINCIPAL, &arn))?;
         self.change_rule(named, RuleChange::Put(settings, tags)).await?;
         Ok(PutRuleResponse { rule_arn: Some(arn) })
+    }
+
+    /// A rule reads the events of its bus. AWS decides only on the rule's ARN, so only a `Deny` on the bus counts.
+    fn check_bus_not_denied(&self, rule: Named<'_>, keys: &Keys) -> Answer<()> {
+        Ok(self.call.check_not_denied(action(self.operation), &Named { rule: None, ..rule }, keys)?)
     }
 
     pub async fn delete_rule(&self, input: DeleteRuleRequest) -> Answer<()> {
@@ -110,7 +116,9 @@ impl Request<'_> {
         let dead_letter_arns =
             input.targets.iter().filter_map(|target| target.dead_letter_config.as_ref()?.arn.as_ref());
         let arns = input.targets.iter().map(|target| &target.arn).chain(dead_letter_arns);
-        self.authorize(&named, &Keys::default().with("events:TargetArn", arns))?;
+        let keys = Keys::default().with("events:TargetArn", arns);
+        self.authorize(&named, &keys)?;
+        self.check_bus_not_denied(named, &keys)?;
         let (targets, rule, arn) =
             (targets_of(&input.targets, &self.owner)?, self.rule(named)?, named.arn(&self.owner));
         check_not_own_bus(&targets, named.bus, &self.owner)?;

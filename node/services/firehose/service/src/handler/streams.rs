@@ -7,11 +7,14 @@ use crate::{
     logs::Logs,
     permissions::{PRINCIPAL, Roles},
     progress::Progress,
-    state::{DeliveryStream, DeliveryStreams, FirehoseChange, LOG_KIND, Source, TAGS_MAX},
+    state::{DeliveryStream, DeliveryStreams, FirehoseChange, LOG_KIND, Source},
     writer,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use stator_aws::{Error, tags::Tags};
+use stator_aws::{
+    Error,
+    tags::{TAGS_MAX, Tags},
+};
 use stator_catalog::Catalog;
 use stator_environment::ObjectError;
 use stator_gateway::{ANY_RESOURCE, Action, Keys};
@@ -23,16 +26,12 @@ const LIST_LIMIT_DEFAULT: u64 = 10;
 /// The most shards that are read at a time.
 const CONCURRENT_READS_MAX: usize = 16;
 
-fn request_tags(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
 impl Request<'_> {
     pub(super) async fn create(&self, input: CreateDeliveryStreamInput) -> Answer<CreateDeliveryStreamOutput> {
         let (environment, catalog) = (&self.firehose.messages.environment, self.call.refresh().await?);
         let mut new = api::stream_of(input, &self.owner, environment.random.next_u64(), environment.clock.wall_ms())?;
         let (named, keys, arn) =
-            (Named(&new.name, None), request_tags(&new.tags), api::stream_arn(&self.owner, &new.name));
+            (Named(&new.name, None), Keys::tagging(&new.tags), api::stream_arn(&self.owner, &new.name));
         self.call.authorize_with(action(self.operation), &named, &keys)?;
         if !new.tags.is_empty() {
             self.call.authorize_with(action(Operation::TagDeliveryStream), &named, &keys)?;
@@ -173,13 +172,12 @@ impl Request<'_> {
 
     pub(super) async fn tag(&self, input: TagDeliveryStreamInput) -> Answer<()> {
         let set = api::tags_of(&input.tags)?;
-        let id = self.latest(&input.delivery_stream_name, &request_tags(&set)).await?.id;
+        let id = self.latest(&input.delivery_stream_name, &Keys::tagging(&set)).await?.id;
         self.change(FirehoseChange::Tag { id, set, remove: Vec::new() }).await
     }
 
     pub(super) async fn untag(&self, input: UntagDeliveryStreamInput) -> Answer<()> {
-        let id =
-            self.latest(&input.delivery_stream_name, &Keys::default().with("aws:TagKeys", &input.tag_keys)).await?.id;
+        let id = self.latest(&input.delivery_stream_name, &Keys::untagging(&input.tag_keys)).await?.id;
         self.change(FirehoseChange::Tag { id, set: Tags::new(), remove: input.tag_keys }).await
     }
 

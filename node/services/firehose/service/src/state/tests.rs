@@ -1,4 +1,5 @@
 use super::*;
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::testing;
 
 fn stream(name: &str, id: u64) -> DeliveryStream {

@@ -41,7 +41,7 @@ pub fn new_stream(input: CreateStreamInput, id: StreamId) -> Result<NewStream, K
 /// Checks the characters of tags. Source: Kinesis Data Streams Developer Guide, "Tag restrictions".
 pub fn check_tags(tags: &Tags) -> Result<(), KinesisError> {
     let is_valid = |text: &str| text.split('%').all(is_tag_text);
-    if tags.iter().all(|(key, value)| !key.starts_with("aws:") && is_valid(key) && is_valid(value)) {
+    if tags.iter().all(|(key, value)| !stator_aws::tags::is_reserved(key) && is_valid(key) && is_valid(value)) {
         return Ok(());
     }
     Err(KinesisError::invalid(

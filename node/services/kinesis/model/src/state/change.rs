@@ -3,12 +3,13 @@
 use crate::state::{
     CONSUMERS_MAX, Consumer, DestinationUpdate, HashRange, ON_DEMAND_SHARDS, OPEN_SHARDS_MAX, RETENTION_HOURS_MAX,
     RETENTION_HOURS_MIN, SHARDS_MAX, STREAMS_BYTES_MAX, STREAMS_MAX, Stream, StreamId, StreamMode, StreamStatus,
-    Streams, TAGS_MAX, Tags, destination, shard_id,
+    Streams, Tags, destination, shard_id,
 };
 use serde::{Deserialize, Serialize};
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
-    section::{Event, ListedPolicy, Section, Unused},
+    section::{Backup, Event, ListedPolicy, Section, Unused},
 };
 use stator_item::TableId;
 use std::sync::Arc;
@@ -186,6 +187,7 @@ stator_catalog::section_from!(Streams: StreamRefusal => CatalogRefusal);
 
 impl Section for Streams {
     const NUMBER: u8 = 135;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = StreamChange;
     type Outcome = Unused;
     type Refusal = StreamRefusal;
@@ -325,8 +327,7 @@ impl Stream {
             }
             StreamUpdate::Tag { arn, set, remove } => {
                 let (tags, _) = self.resource_mut(&arn)?;
-                tags.retain(|key, _| !remove.contains(key));
-                tags.extend(set);
+                stator_aws::tags::apply(tags, set, &remove);
             }
             StreamUpdate::SetPolicy { arn, document } => {
                 let (_, policy) = self.resource_mut(&arn)?;

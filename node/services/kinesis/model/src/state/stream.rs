@@ -8,7 +8,6 @@ use stator_iam::Resource;
 use stator_item::Token;
 use stator_messages::{EntityId, Settings};
 use stator_policy::{Action, find_tag};
-use std::collections::BTreeMap;
 
 /// The shortest retention, which is also that of a new stream.
 pub const RETENTION_HOURS_MIN: u32 = 24;
@@ -18,11 +17,8 @@ pub const RETENTION_HOURS_MAX: u32 = 8_760;
 pub const ON_DEMAND_SHARDS: u32 = 4;
 /// The most registered consumers of a stream.
 pub const CONSUMERS_MAX: usize = 20;
-/// The most tags of a stream or a consumer.
-pub const TAGS_MAX: usize = 50;
 
-/// Tags, by key.
-pub type Tags = BTreeMap<String, String>;
+pub use stator_aws::tags::Tags;
 
 /// A random number that distinguishes a stream from earlier and later ones with the same name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

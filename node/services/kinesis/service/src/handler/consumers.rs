@@ -1,6 +1,6 @@
 //! The registration of consumers for enhanced fan-out.
 
-use super::request::{Found, Request, action, tag_keys};
+use super::request::{Found, Request, action};
 use stator_aws::pagination;
 use stator_gateway::Keys;
 use stator_kinesis_model::{
@@ -35,7 +35,7 @@ pub(super) async fn register(
 ) -> Result<RegisterStreamConsumerOutput, KinesisError> {
     let (name, tags) = (input.consumer_name, input.tags.unwrap_or_default());
     requests::check_tags(&tags)?;
-    let (arn, keys) = (request.stream_arn(None, Some(input.stream_arn))?, tag_keys(&tags));
+    let (arn, keys) = (request.stream_arn(None, Some(input.stream_arn))?, Keys::tagging(&tags));
     let Found { stream, .. } = request.for_change(&arn, &keys).await?;
     if !tags.is_empty() {
         request.call.authorize_with(action(Operation::TagResource), &future_arn(request, &arn, &name), &keys)?;

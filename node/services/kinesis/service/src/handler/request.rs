@@ -62,11 +62,6 @@ pub(super) fn action(operation: Operation) -> Action<'static> {
     Action { service: "kinesis", name: operation.name() }
 }
 
-/// Returns the condition keys for the tags in a request.
-pub(super) fn tag_keys(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
 /// Converts the failure of a read or write.
 pub(super) fn failed(error: ShardError) -> KinesisError {
     let exception = match error {

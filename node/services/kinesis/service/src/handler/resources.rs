@@ -1,11 +1,11 @@
 //! The tags and resource policies of streams and consumers.
 
-use super::request::{Request, tag_keys};
-use stator_aws::pagination;
+use super::request::Request;
+use stator_aws::{pagination, tags::TAGS_MAX};
 use stator_gateway::Keys;
 use stator_kinesis_model::{
     api::{KinesisError, generated::*, requests},
-    state::{StreamUpdate, TAGS_MAX, Tags},
+    state::{StreamUpdate, Tags},
 };
 
 fn to_wire((key, value): (&String, &String)) -> Tag {
@@ -15,13 +15,13 @@ fn to_wire((key, value): (&String, &String)) -> Tag {
 pub(super) async fn tag(request: &Request<'_>, input: TagResourceInput) -> Result<(), KinesisError> {
     let (arn, set) = (input.resource_arn, input.tags);
     requests::check_tags(&set)?;
-    let found = request.for_change(&arn, &tag_keys(&set)).await?;
+    let found = request.for_change(&arn, &Keys::tagging(&set)).await?;
     request.update(&found.stream, StreamUpdate::Tag { arn, set, remove: Vec::new() }).await
 }
 
 pub(super) async fn untag(request: &Request<'_>, input: UntagResourceInput) -> Result<(), KinesisError> {
     let (arn, remove) = (input.resource_arn, input.tag_keys);
-    let found = request.for_change(&arn, &Keys::default().with("aws:TagKeys", &remove)).await?;
+    let found = request.for_change(&arn, &Keys::untagging(&remove)).await?;
     request.update(&found.stream, StreamUpdate::Tag { arn, set: Tags::new(), remove }).await
 }
 

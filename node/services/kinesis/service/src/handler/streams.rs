@@ -1,6 +1,6 @@
 //! The operations on the definitions of streams and their shards.
 
-use super::request::{Found, Request, action, failed, tag_keys};
+use super::request::{Found, Request, action, failed};
 use crate::shards::configure_shards;
 use stator_aws::pagination;
 use stator_gateway::{ANY_RESOURCE, Keys};
@@ -27,7 +27,7 @@ pub(super) fn shard_index(stream: &Stream, id: &str) -> Result<u32, KinesisError
 
 pub(super) async fn create(request: &Request<'_>, input: CreateStreamInput) -> Result<(), KinesisError> {
     let new = requests::new_stream(input, StreamId(request.messages.environment.random.next_u128() as u64))?;
-    let (arn, keys) = (names::stream_arn(&request.owner, Some(&new.name), None)?, tag_keys(&new.tags));
+    let (arn, keys) = (names::stream_arn(&request.owner, Some(&new.name), None)?, Keys::tagging(&new.tags));
     request.call.refresh().await?;
     request.call.authorize_with(request.action, &arn, &keys)?;
     if !new.tags.is_empty() {

@@ -54,7 +54,9 @@ pub fn parse_any(
         }
         Operation::PutFunctionRecursionConfig => put_recursion_config(Input::from_http(request)?).map(drop),
         Operation::PutRuntimeManagementConfig => check_runtime_management(Input::from_http(request)?).map(drop),
-        Operation::CreateEventSourceMapping => create_any_mapping(&Input::from_http(request)?, catalog, owner),
+        Operation::CreateEventSourceMapping => {
+            create_mapping(&Input::from_http(request)?, catalog, owner, 0, 0).map(drop)
+        }
         Operation::UpdateEventSourceMapping => update_mapping(Input::from_http(request)?, catalog, owner).map(drop),
         Operation::GetEventSourceMapping | Operation::DeleteEventSourceMapping => read_mapping_id(request).map(drop),
         Operation::ListEventSourceMappings => list_mappings(Input::from_http(request)?, catalog, owner).map(drop),
@@ -77,17 +79,5 @@ pub fn parse_any(
         Operation::UpdateFunctionUrlConfig => update_url(Input::from_http(request)?, String::new()).map(drop),
         // The remaining operations have no request fields except a function name and a qualifier.
         _ => read_function(request).map(drop),
-    }
-}
-
-fn create_any_mapping(
-    input: &CreateEventSourceMappingRequest,
-    catalog: &Catalog,
-    owner: &Owner,
-) -> Result<(), LambdaError> {
-    match has_queue_source(input) {
-        true => create_queue_mapping(input, catalog, owner, 0).map(drop),
-        false if has_kinesis_source(input) => create_kinesis_mapping(input, catalog, owner, 0, 0).map(drop),
-        false => create_mapping(input, catalog, owner, 0, 0).map(drop),
     }
 }

@@ -16,12 +16,10 @@ mod destination;
 mod events;
 mod functions;
 mod invoke;
-mod kinesis_mappings;
 mod layers;
 mod mappings;
 mod permissions;
 mod provisioned;
-mod queue_mappings;
 mod settings;
 mod tags;
 #[cfg(test)]
@@ -36,20 +34,15 @@ pub use destination::Destination;
 pub use events::{configure_events, delete_event_config, get_event_config, list_event_configs};
 pub use functions::{CreateFunction, delete_function, get_function, list_functions};
 pub use invoke::{EVENT_PAYLOAD_BYTES_MAX, InvocationType, Invoke, PAYLOAD_BYTES_MAX};
-pub use kinesis_mappings::{
-    create_kinesis_mapping, describe_kinesis_mapping, has_kinesis_source, update_kinesis_mapping,
-};
 pub use layers::{
     PublishLayerVersion, check_size_with_layers, describe_layer_version, list_layer_versions, list_layers,
     read_layer_version, read_layer_version_arn,
 };
 pub use mappings::{
-    create_mapping, create_mapping_error, describe_mapping, find_mapping, list_mappings, read_mapping_id,
-    update_mapping,
+    create_mapping, create_mapping_error, describe_mapping, list_mappings, read_mapping_id, update_mapping,
 };
 pub use permissions::{add_permission, get_policy, policy_document, remove_permission};
 pub use provisioned::{ProvisionedView, configure_provisioned, put_provisioned, read_provisioned};
-pub use queue_mappings::{create_queue_mapping, describe_queue_mapping, has_queue_source, update_queue_mapping};
 pub use settings::{
     check_runtime_management, delete_concurrency, get_account_settings, get_concurrency, get_recursion_config,
     get_runtime_management, put_concurrency, put_recursion_config, read_concurrency_function,

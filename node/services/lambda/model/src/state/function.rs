@@ -16,8 +16,6 @@ pub const CODE_STORAGE_BYTES_MAX: u64 = 75 << 30;
 pub const CONCURRENCY_MAX: u32 = 1_000;
 /// The number of concurrent executions, out of [`CONCURRENCY_MAX`], that functions cannot reserve.
 pub const UNRESERVED_CONCURRENCY_MIN: u32 = 100;
-/// Maximum number of tags on a function.
-pub const FUNCTION_TAGS_MAX: usize = 50;
 /// Maximum size of a function's resource policy in bytes (Lambda's quota of 20 KB).
 pub const POLICY_BYTES_MAX: usize = 20_480;
 /// Maximum time in milliseconds from the start of a code upload until a version refers to the code. Older unreferenced

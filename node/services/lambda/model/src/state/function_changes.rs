@@ -2,10 +2,11 @@
 
 use crate::state::{
     Alias, AliasUpdate, CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, EventInvokeConfig, EventInvokeConfigUpdate,
-    FUNCTION_TAGS_MAX, FUNCTIONS_BYTES_MAX, Function, FunctionChange, FunctionChangeKind, FunctionConfiguration,
-    FunctionId, FunctionRefusal, FunctionSpec, FunctionUpdate, FunctionVersion, Functions, LATEST, POLICY_BYTES_MAX,
+    FUNCTIONS_BYTES_MAX, Function, FunctionChange, FunctionChangeKind, FunctionConfiguration, FunctionId,
+    FunctionRefusal, FunctionSpec, FunctionUpdate, FunctionVersion, Functions, LATEST, POLICY_BYTES_MAX,
     ResolvedQualifier, UNRESERVED_CONCURRENCY_MIN, UPLOAD_AGE_MS_MAX, UploadedCode,
 };
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{Outcome, Stamp};
 use std::sync::Arc;
 
@@ -209,8 +210,7 @@ impl FunctionEdit<'_> {
                 Ok(())
             }
             FunctionChangeKind::ChangeTags { set, remove } => {
-                self.function.tags.extend(set);
-                self.function.tags.retain(|tag, _| !remove.contains(tag));
+                stator_aws::tags::apply(&mut self.function.tags, set, &remove);
                 check_tags(self.function.tags.len())
             }
             FunctionChangeKind::AddPermission { qualifier, statement_id, statement } => {
@@ -418,10 +418,10 @@ pub(crate) fn check_upload(code: &UploadedCode, now_ms: u64) -> Result<(), Funct
     Ok(())
 }
 
-/// Rejects more than [`FUNCTION_TAGS_MAX`] tags on a function or event source mapping.
+/// Rejects more than [`TAGS_MAX`] tags on a function or event source mapping.
 pub fn check_tags(count: usize) -> Result<(), FunctionRefusal> {
-    if count > FUNCTION_TAGS_MAX {
-        return Err(FunctionRefusal::Invalid(format!("Tag limit exceeded: there can be at most {FUNCTION_TAGS_MAX}")));
+    if count > TAGS_MAX {
+        return Err(FunctionRefusal::Invalid(format!("Tag limit exceeded: there can be at most {TAGS_MAX}")));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::state::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{Section, Unused},
+    section::{Backup, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -186,6 +186,7 @@ stator_format::first_version!(1, Layers => "catalog's layers");
 
 impl Section for Layers {
     const NUMBER: u8 = 102;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = LayerChange;
     type Outcome = Arc<LayerVersion>;
     type Refusal = Unused;

@@ -1,15 +1,17 @@
-//! Event source mappings, which invoke a Lambda function with the records of a table's stream.
+//! Event source mappings, which invoke a function with the records of a stream or the messages of a queue.
 //!
-//! Mappings are not part of a table's description. Each mapping's read position is stored in the stream's partitions.
+//! The change of a table's mapping is complete once the table's partitions have applied it. The changes of other
+//! mappings are complete at once, so those are only ever `Enabled` or `Disabled`.
 
+use crate::state::EventSource;
 use serde::{Deserialize, Serialize};
-use stator_catalog::{MappingId, StartingPosition, StreamLabel};
-use stator_item::TableId;
+use stator_aws::tags::Tags;
+use stator_catalog::MappingId;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum number of event source mappings per stream.
 pub const MAPPINGS_OF_STREAM_MAX: usize = 100;
-/// Maximum number of event source mappings in a cluster.
+/// Maximum number of event source mappings of each kind of source.
 pub const MAPPINGS_MAX: usize = 10_000;
 
 /// The `State` of an event source mapping in the Lambda API.
@@ -60,7 +62,7 @@ pub enum Destination {
 }
 
 /// The modifiable settings of an event source mapping. Source of ranges and defaults: Lambda Developer Guide, "DynamoDB
-/// event source mapping parameters".
+/// event source mapping parameters" and "Lambda parameters for Amazon SQS event source mappings".
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MappingSettings {
     /// The ARN of the function to invoke, optionally with a version or alias.
@@ -70,14 +72,17 @@ pub struct MappingSettings {
     /// How long to gather records before invoking the function, in seconds, up to 300.
     pub batching_window_s: u32,
     /// The number of concurrent invocations per shard, from 1 to 10.
+    #[serde(default = "one")]
     pub parallelization: u32,
     /// The maximum number of retries of a failed invocation, up to 10,000. `None` means no limit.
     pub retries_max: Option<u32>,
     /// The age in seconds above which records are skipped. `None` means no limit.
     pub age_max_s: Option<u32>,
     /// Whether a failed batch is split in half and retried (`BisectBatchOnFunctionError`).
+    #[serde(default)]
     pub bisects: bool,
     /// The length of a tumbling window in seconds, up to 900. 0 disables tumbling windows.
+    #[serde(default)]
     pub tumbling_window_s: u32,
     /// Whether the function's response lists the records that failed (`ReportBatchItemFailures`).
     pub reports_failures: bool,
@@ -87,6 +92,14 @@ pub struct MappingSettings {
     pub filters: Vec<String>,
     /// Whether `MetricsConfig` includes `EventCount`.
     pub counts_events: bool,
+    /// `ScalingConfig.MaximumConcurrency`, from 2 to 1,000. Only for a queue.
+    #[serde(default)]
+    pub concurrency_max: Option<u32>,
+}
+
+/// Backups may store the mapping of a queue without the settings that only streams use.
+fn one() -> u32 {
+    1
 }
 
 impl MappingSettings {
@@ -105,7 +118,13 @@ impl MappingSettings {
             on_failure: None,
             filters: Vec::new(),
             counts_events: false,
+            concurrency_max: None,
         }
+    }
+
+    /// Like [`MappingSettings::new`], for a queue.
+    pub fn for_queue(function: String) -> MappingSettings {
+        MappingSettings { batch_size: 10, ..MappingSettings::new(function) }
     }
 }
 
@@ -136,19 +155,13 @@ impl ProcessingResult {
     }
 }
 
-/// An event source mapping, which invokes a function with the records of a stream.
+/// An event source mapping.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Mapping {
     /// The mapping's UUID.
     pub id: MappingId,
-    /// The id of the stream's table, which may have been deleted.
-    pub table: TableId,
-    /// The table's name, which is part of the stream's ARN.
-    pub table_name: String,
-    /// The label that identifies the stream among the table's streams.
-    pub stream: StreamLabel,
-    /// The position at which the mapping starts to read the stream.
-    pub starting: StartingPosition,
+    /// The resource from which the mapping reads.
+    pub source: EventSource,
     /// The function to invoke, and the batching and retry settings.
     pub settings: MappingSettings,
     /// The mapping's lifecycle state.
@@ -162,7 +175,7 @@ pub struct Mapping {
     /// The result of the most recent invocations.
     pub result: ProcessingResult,
     /// Tag values by tag key.
-    pub tags: BTreeMap<String, String>,
+    pub tags: Tags,
 }
 
 impl Mapping {
@@ -201,23 +214,22 @@ pub enum MappingChange {
     Create {
         /// The new mapping's UUID.
         id: MappingId,
-        /// The id of the stream's table.
-        table: TableId,
-        /// The label of the stream to read.
-        stream: StreamLabel,
-        /// The position at which to start reading.
-        starting: StartingPosition,
+        /// The resource from which to read. A stream must exist. A queue need not, nor does the function, so that a
+        /// restore can create them in any order.
+        source: EventSource,
         /// The function to invoke, and the batching and retry settings.
         settings: MappingSettings,
         /// Whether the mapping starts enabled.
         enabled: bool,
         /// Tag values by tag key.
-        tags: BTreeMap<String, String>,
+        tags: Tags,
     },
     /// Changes a mapping (UpdateEventSourceMapping).
     Update {
         /// The mapping's UUID.
         id: MappingId,
+        /// The settings that the caller has read. If they have changed since, the change fails with `MappingBusy`.
+        expected: Option<Box<MappingSettings>>,
         /// The new settings, which replace all current ones.
         settings: MappingSettings,
         /// Whether to enable the mapping. `None` leaves this unchanged.
@@ -247,8 +259,15 @@ pub enum MappingChange {
         /// The mapping's UUID.
         id: MappingId,
         /// The tags to add or overwrite.
-        set: BTreeMap<String, String>,
+        set: Tags,
         /// The keys of the tags to remove.
         remove: Vec<String>,
     },
+}
+
+impl MappingChange {
+    /// Returns the change that creates an enabled mapping without tags.
+    pub fn create(id: MappingId, source: EventSource, settings: MappingSettings) -> MappingChange {
+        MappingChange::Create { id, source, settings, enabled: true, tags: Tags::new() }
+    }
 }

@@ -11,7 +11,7 @@ use crate::state::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{Section, Unused},
+    section::{Backup, Section, Unused},
 };
 use stator_item::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -238,6 +238,7 @@ stator_format::first_version!(1, ProvisionedConcurrency => "catalog's provisione
 
 impl Section for ProvisionedConcurrency {
     const NUMBER: u8 = 103;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = ProvisionedChange;
     type Outcome = Unused;
     type Refusal = Unused;

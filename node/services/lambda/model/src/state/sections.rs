@@ -2,7 +2,7 @@
 
 use crate::state::{
     Function, FunctionChange, FunctionChangeKind, FunctionId, FunctionRefusal, FunctionUrls, Functions, LambdaCatalog,
-    Mapping, MappingChange, Mappings, ProvisionedConcurrency, UploadedCode,
+    Mapping, MappingChange, Mappings, ProvisionedConcurrency, SourceKind, TableSource, UploadedCode,
     function_changes::{ChangeContext, check_upload},
     resolve_layers,
 };
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{self, Event, ListedPolicy, Section, Unused},
+    section::{self, Backup, Event, ListedPolicy, Section, Unused},
 };
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
@@ -25,6 +25,7 @@ stator_format::first_version!(1, LatestDescriptions => "catalog's function descr
 
 impl Section for LatestDescriptions {
     const NUMBER: u8 = 109;
+    const BACKUP: Backup = Backup::Excluded("without it, PublishVersion at worst publishes an equal version");
     type Change = Unused;
     type Outcome = Unused;
     type Refusal = Unused;
@@ -40,6 +41,7 @@ stator_format::first_version!(1, Functions => "catalog's functions");
 
 impl Section for Functions {
     const NUMBER: u8 = 100;
+    const BACKUP: Backup = Backup::Coordinated;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         let versions = state.iter().flat_map(|function| function.versions.values().chain([&function.latest]));
         let environments = versions.filter_map(|version| version.configuration.environment.as_ref());
@@ -142,31 +144,29 @@ stator_format::first_version!(1, Mappings => "catalog's event source mappings");
 
 impl Section for Mappings {
     const NUMBER: u8 = 101;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = MappingChange;
     type Outcome = Arc<Mapping>;
     type Refusal = Unused;
 
-    fn apply(change: MappingChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
-        let table = match &change {
-            MappingChange::Create { table, .. } => catalog.table_by_id(*table).cloned(),
-            _ => None,
-        };
-        catalog.section_mut::<Mappings>().change(change, table.as_deref(), at)
+    fn apply(mut change: MappingChange, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        if let MappingChange::Create { source, .. } = &mut change {
+            super::mapping_changes::resolve(source, catalog)?;
+        }
+        catalog.section_mut::<Mappings>().change(change, at)
     }
 
     stator_catalog::section_vtable!();
 
     fn streams_in_use(&self) -> Vec<TableId> {
-        self.iter().map(|mapping| mapping.table).collect()
+        self.iter().filter_map(|mapping| Some(TableSource::of(&mapping.source)?.table)).collect()
     }
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         let mappings = catalog.section_mut::<Mappings>();
         match event {
             Event::StreamsRemoved { table, now_ms } => mappings.delete_without_stream(table, now_ms),
-            // Remove the table's event source mappings immediately. They need no cleanup, because their read positions
-            // in the stream were deleted with the table's partitions.
-            Event::DeletedTableRemoved(table) => mappings.0.retain(|_, mapping| mapping.table != table),
+            Event::DeletedTableRemoved(table) => mappings.remove_of_table(table),
             Event::Cloned(at) => mappings.disable_all(at),
             _ => {}
         }

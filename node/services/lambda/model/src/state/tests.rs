@@ -39,10 +39,15 @@ fn encoding_of_function_descriptions_in_a_catalog_snapshot_is_stable() {
 fn event_source_mapping_has_a_stable_encoding_in_change_results_and_catalog_snapshots() {
     let mapping = std::sync::Arc::new(Mapping {
         id: MappingId(7),
-        table: TableId(2),
-        table_name: "t".into(),
-        stream: StreamLabel(3),
-        starting: StartingPosition::Latest,
+        source: EventSource::Table(
+            TableSource {
+                table: TableId(2),
+                table_name: "t".into(),
+                stream: StreamLabel(3),
+                starting: StartingPosition::Latest,
+            }
+            .into(),
+        ),
         settings: MappingSettings::new("f".into()),
         state: MappingState::Enabled,
         enabled: true,
@@ -51,7 +56,7 @@ fn event_source_mapping_has_a_stable_encoding_in_change_results_and_catalog_snap
         result: ProcessingResult::Ok,
         tags: BTreeMap::new(),
     });
-    let bytes: &[u8] = &[7, 2, 1, b't', 3, 1, 1, b'f', 100, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 4, 5, 1, 0];
+    let bytes: &[u8] = &[7, 0, 2, 1, b't', 3, 1, 1, b'f', 100, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 4, 5, 1, 0];
     check_encoding(Outcome::of::<Mappings>(mapping.clone()), &[&[7, 101, bytes.len() as u8], bytes].concat());
     let mut catalog = Catalog::default();
     catalog.section_mut::<Mappings>().0.insert(mapping.id, mapping);

@@ -8,7 +8,7 @@ use crate::state::{FunctionRefusal, LambdaCatalog, function_changes::no_such_fun
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{Section, Unused},
+    section::{Backup, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -138,6 +138,7 @@ stator_format::first_version!(1, FunctionUrls => "catalog's function URLs");
 
 impl Section for FunctionUrls {
     const NUMBER: u8 = 141;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = UrlChange;
     type Outcome = Unused;
     type Refusal = Unused;

@@ -1,17 +1,17 @@
 //! The lag of each event source mapping. Only a partition's leader knows its lag, so each node adds the lags of the
 //! partitions that it leads to its health report.
 
-use crate::consumer::{backlogs, function_name};
+use crate::consumer::{backlogs, function_name, has_stream_mappings};
 use stator_catalog::{Catalog, MappingId, SystemTable};
 use stator_cluster::Node;
-use stator_lambda_model::state::LambdaCatalog;
+use stator_lambda_model::state::{EventSource, LambdaCatalog};
 use stator_proto::{admin::MappingLag, console::ListMappingLagsReply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the lag of each mapping over the partitions that this node leads.
 pub fn own_mapping_lags(node: &Node) -> Vec<MappingLag> {
     let (catalog, now_ms) = (node.catalog(), node.environment().clock.wall_ms());
-    if catalog.mappings().iter().len() + catalog.kinesis_mappings().iter().len() == 0 {
+    if !has_stream_mappings(&catalog) {
         return Vec::new();
     }
     let mut lags: BTreeMap<u128, MappingLag> = BTreeMap::new();
@@ -33,12 +33,15 @@ pub fn list_mapping_lags(catalog: &Catalog, function: &str, reports: &[&MappingL
     let function = function_name(function);
     let mut reply = ListMappingLagsReply::default();
     // A disabled mapping reads no records, so their age is unknown.
-    let of_tables = catalog.mappings().iter().filter(|one| one.runs()).map(|one| (one.id, &one.settings, one.table));
-    let of_kinesis = catalog.kinesis_mappings().iter().filter(|one| one.enabled);
-    let messages = catalog.system_table(SystemTable::MESSAGES);
-    let of_kinesis = of_kinesis.filter_map(|one| Some((one.id, &one.settings, messages?.id)));
-    for (id, _, table) in of_tables.chain(of_kinesis).filter(|one| function_name(&one.1.function) == function) {
-        let (id, partitions) = (id.to_string(), catalog.routing().partitions(table));
+    for mapping in
+        catalog.mappings().iter().filter(|one| one.runs() && function_name(&one.settings.function) == function)
+    {
+        let table = match (&mapping.source, catalog.system_table(SystemTable::MESSAGES)) {
+            (EventSource::Table(source), _) => source.table,
+            (EventSource::Kinesis(_), Some(messages)) => messages.id,
+            _ => continue,
+        };
+        let (id, partitions) = (mapping.id.to_string(), catalog.routing().partitions(table));
         if let Some(lag_ms) = merged_lag_ms(&id, partitions.map(|partition| partition.id.0), reports) {
             reply.lags_ms.insert(id, lag_ms);
         }

@@ -119,7 +119,13 @@ impl Caller {
                 let is_final = matches!(outcome, Ok(()) | Err(ReportError::Invoke(InvokeError::RecursiveLoop)));
                 let is_lost = batches.report_finished(lane, is_final, now);
                 if is_final || is_lost {
-                    metrics.record_discard(self.id, &self.settings, &discard, outcome.as_ref().err());
+                    metrics.record_discard(
+                        self.triggers.node.environment(),
+                        self.id,
+                        &self.settings,
+                        &discard,
+                        outcome.as_ref().err(),
+                    );
                 } else if let Err(error) = outcome {
                     tracing::debug!(mapping = %self.id, %error, "could not report to the on-failure destination");
                 }

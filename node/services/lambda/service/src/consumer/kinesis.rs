@@ -104,7 +104,7 @@ impl WorkSource for ShardProgress {
         let (catalog, now_ms, mut pending) = (node.catalog(), node.environment().clock.wall_ms(), Vec::new());
         for (&(id, shard), progress) in self.0.lock().iter().filter(|(_, progress)| progress.backlog.count > 0) {
             let Some(mapping) = catalog.kinesis_mappings().get(id) else { continue };
-            let (stream, function) = (mapping.stream_name(), function_name(&mapping.settings.function));
+            let (stream, function) = (mapping.source.name(), function_name(&mapping.settings.function));
             let name = format!("mapping {id} from stream {stream} to function {function}");
             let work = PendingWork::new(WorkId::new(WorkKind::Mapping, position::number(id, shard)), name);
             pending

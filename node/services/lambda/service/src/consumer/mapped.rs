@@ -14,7 +14,7 @@ use stator_commands::{
 };
 use stator_jobs::PartitionLeader;
 use stator_lambda_model::{
-    state::{FunctionId, LambdaCatalog, Mapping, MappingState},
+    state::{FunctionId, LambdaCatalog, MappingState, TableMapping},
     trigger::Source,
 };
 use stator_mutants::Mutant;
@@ -53,7 +53,7 @@ impl<'a> MappedPartition<'a> {
             let (environment, replica) = (self.triggers.node.environment().clone(), self.leader.replica.clone());
             tokio::select! {
                 biased;
-                () = expired::wait_in_retired(environment, replica, mapping.stream) => {}
+                () = expired::wait_in_retired(environment, replica, mapping.source.stream) => {}
                 served = Box::pin(self.follow_mapping()) => return served,
             }
             self.skip_expired(&mapping).await?;
@@ -71,7 +71,7 @@ impl<'a> MappedPartition<'a> {
         // The mapping is also missing after its deletion, which an outdated catalog would not show.
         node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await.ok_or(SessionError::Unknown)?;
         let Some(mapping) = self.current() else { return Ok(()) };
-        let (stream, is_disabled) = (mapping.stream, !mapping.runs());
+        let (stream, is_disabled) = (mapping.source.stream, !mapping.runs());
         self.leader
             .ask(StartTrigger { mapping: id, stream, starting: StartingPosition::TrimHorizon, is_disabled })
             .await?;
@@ -85,7 +85,7 @@ impl<'a> MappedPartition<'a> {
             self.catalog.borrow_and_update();
             let (was_retired, current) = (self.leader.is_retired(), self.current());
             if let Some(mapping) = &current {
-                self.update_stream_end(mapping.stream);
+                self.update_stream_end(mapping.source.stream);
             }
             let end = match current {
                 Some(mapping) if mapping.runs() && self.may_deliver().await? => Session::serve(self, &mapping).await?,
@@ -130,7 +130,7 @@ impl<'a> MappedPartition<'a> {
 
     /// Gives up the records of a retired partition whose shards have expired, even if the mapping is disabled or its
     /// function keeps failing. The partition is deleted only afterwards, so that the records are counted.
-    async fn skip_expired(&self, mapping: &Mapping) -> Result<(), SessionError> {
+    async fn skip_expired(&self, mapping: &TableMapping) -> Result<(), SessionError> {
         if !self.leader.ask(Drain::Mapping(self.mapping)).await? {
             let (session, position) = self.open_session().await?;
             self.finish_retired(mapping, session, &position).await?;
@@ -142,7 +142,7 @@ impl<'a> MappedPartition<'a> {
     /// partition may be deleted. The records that it passes have expired, or do not belong to the mapping's stream.
     pub async fn finish_retired(
         &self,
-        mapping: &Mapping,
+        mapping: &TableMapping,
         session: u64,
         position: &TriggerPosition,
     ) -> Result<(), SessionError> {
@@ -153,7 +153,11 @@ impl<'a> MappedPartition<'a> {
         }
         let end = Box::new(TriggerPosition::at(None, last_change));
         self.change(TriggerChange::Move { mapping: self.mapping, session, position: end }).await?;
-        self.triggers.metrics.record_expired(mapping, expired::before_end(position.done, self.stream_end));
+        self.triggers.metrics.record_expired(
+            self.triggers.node.environment(),
+            mapping,
+            expired::before_end(position.done, self.stream_end),
+        );
         Ok(())
     }
 
@@ -177,9 +181,9 @@ impl<'a> MappedPartition<'a> {
     }
 
     /// Returns the mapping's current description, or `None` if it is deleted or being deleted.
-    pub fn current(&self) -> Option<Arc<Mapping>> {
+    pub fn current(&self) -> Option<TableMapping> {
         let catalog = self.triggers.node.catalog();
-        catalog.mappings().get(self.mapping).filter(|mapping| mapping.state != MappingState::Deleting).cloned()
+        catalog.table_mappings().get(self.mapping).filter(|mapping| mapping.state != MappingState::Deleting)
     }
 
     /// Marks the mapping as disabled in the partition, so that the Raft group can quiesce.
@@ -198,19 +202,21 @@ impl<'a> MappedPartition<'a> {
     /// shard. Once all partitions have the stream, the catalog changes, which makes the mapping try again.
     pub async fn first_unread_shard(
         &self,
-        mapping: &Mapping,
+        mapping: &TableMapping,
         session: u64,
         position: TriggerPosition,
     ) -> Result<TriggerPosition, SessionError> {
-        let shards =
-            self.leader.ask(DescribeShards { stream: mapping.stream, after: None, shards_max: u64::MAX }).await?;
+        let shards = self
+            .leader
+            .ask(DescribeShards { stream: mapping.source.stream, after: None, shards_max: u64::MAX })
+            .await?;
         let unread = shards.iter().find(|shard| shard.closed.is_none_or(|closed| closed.ending > position.done));
         let Some(shard) = unread else { return Ok(position) };
         let done = SequenceNumber(shard.starting.0.saturating_sub(1)).max(position.done);
         let expired = expired::before_shard(position.done, shard);
         let position = TriggerPosition::at(Some(shard.id), done);
         self.change(TriggerChange::Move { mapping: mapping.id, session, position: Box::new(position.clone()) }).await?;
-        self.triggers.metrics.record_expired(mapping, expired);
+        self.triggers.metrics.record_expired(self.triggers.node.environment(), mapping, expired);
         Ok(position)
     }
 
@@ -225,16 +231,16 @@ impl<'a> MappedPartition<'a> {
     }
 }
 
-pub(super) fn source(mapped: &MappedPartition<'_>, mapping: &Mapping) -> Result<Source, SessionError> {
+pub(super) fn source(mapped: &MappedPartition<'_>, mapping: &TableMapping) -> Result<Source, SessionError> {
     let catalog = mapped.triggers.node.catalog();
     let identity = catalog.identity().ok_or(SessionError::NoStream)?;
     let owner = Owner::new(&identity.region, &identity.account_id);
     // `stream_of` also finds the stream of a deleted table, as long as the catalog retains that stream.
-    let stream = catalog.stream_of(mapping.table, mapping.stream, 0).ok_or(SessionError::NoStream)?;
-    Ok(Source::new(owner, (mapping.table, &mapping.table_name), mapping.stream, stream.1.view))
+    let stream = catalog.stream_of(mapping.source.table, mapping.source.stream, 0).ok_or(SessionError::NoStream)?;
+    Ok(Source::new(owner, (mapping.source.table, &mapping.source.table_name), mapping.source.stream, stream.1.view))
 }
 
-pub(super) fn function_id(triggers: &Triggers, mapping: &Mapping) -> Option<FunctionId> {
+pub(super) fn function_id(triggers: &Triggers, mapping: &TableMapping) -> Option<FunctionId> {
     let catalog = triggers.node.catalog();
     catalog.functions().get(function_name(&mapping.settings.function)).map(|function| function.id)
 }

@@ -8,9 +8,10 @@ use prometheus_client::{
 };
 use stator_catalog::MappingId;
 use stator_cluster::Node;
+use stator_environment::Environment;
 use stator_jobs::Consumer;
 use stator_lambda_model::{
-    state::{LambdaCatalog, Mapping, MappingSettings},
+    state::{MappingSettings, TableMapping},
     trigger::Discard,
 };
 use stator_replica::{Backlog, Replica};
@@ -52,19 +53,20 @@ stator_environment::metrics! {
 
 impl TriggerMetrics {
     /// Counts and logs stream records that expired before they were read, if there are any.
-    pub fn record_expired(&self, mapping: &Mapping, records: u64) {
+    pub fn record_expired(&self, environment: &Environment, mapping: &TableMapping, records: u64) {
         if records == 0 {
             return;
         }
         self.records_discarded.inc_by(records);
         self.records_lost.inc_by(records);
-        tracing::warn!(mapping = %mapping.id, function = function_name(&mapping.settings.function), records,
-            "stream records expired before an event source mapping read them");
+        let detail = format_args!("stream records expired before an event source mapping read them: {}", mapping.id);
+        environment.discard(("function", function_name(&mapping.settings.function)), "expired", records, &detail);
     }
 
     /// Counts and logs discarded records. `error` is set if reporting them to the on-failure destination failed.
     pub fn record_discard(
         &self,
+        environment: &Environment,
         id: MappingId,
         settings: &MappingSettings,
         discard: &Discard,
@@ -82,6 +84,11 @@ impl TriggerMetrics {
             (None, Some(_)) => "notified".to_owned(),
             (None, None) => "none".to_owned(),
         };
+        if error.is_some() || settings.on_failure.is_none() {
+            let reason = if error.is_some() { "destination" } else { "failed" };
+            let (function, detail) = (function_name(&settings.function), format_args!("records of the mapping {id}"));
+            environment.discard(("function", function), reason, records + windows, &detail);
+        }
         let first = discard.records.first().map(|record| discard.shard.format_sequence(record.sequence));
         tracing::warn!(mapping = %id, function = function_name(&settings.function),
             shard = %discard.shard, first = first.as_deref(), records, windows,
@@ -101,7 +108,7 @@ pub(super) async fn report_ages(node: Arc<Node>, metrics: TriggerMetrics) {
     loop {
         let (now_ms, catalog) = (node.environment().clock.wall_ms(), node.catalog());
         let mut ages_ms: BTreeMap<String, u64> = BTreeMap::new();
-        if catalog.mappings().iter().len() + catalog.kinesis_mappings().iter().len() > 0 {
+        if super::has_stream_mappings(&catalog) {
             let backlogs = node.replicas().into_iter().flat_map(|replica| backlogs(&replica));
             for (mapping, backlog) in backlogs {
                 let Some(function) = MappingResource(MappingId(mapping)).function(&catalog) else { continue };

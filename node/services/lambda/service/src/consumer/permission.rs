@@ -4,7 +4,7 @@ use crate::permissions::{RoleSession, roles_of};
 use stator_catalog::Catalog;
 use stator_lambda_model::{
     api::FunctionReference,
-    state::{Mapping, ProcessingResult},
+    state::{ProcessingResult, TableMapping},
 };
 
 /// Caches the decision until the catalog changes, and for at most a second, because a policy may test the time.
@@ -17,14 +17,16 @@ pub(super) struct PolicyChecker {
 
 impl PolicyChecker {
     /// Returns the mapping's `LastProcessingResult` if the role may not read the stream, and otherwise `None`.
-    pub fn denial(&mut self, catalog: &Catalog, mapping: &Mapping, now_ms: u64) -> Option<ProcessingResult> {
+    pub fn denial(&mut self, catalog: &Catalog, mapping: &TableMapping, now_ms: u64) -> Option<ProcessingResult> {
         let current = (catalog.revision(), now_ms / 1_000);
         if self.decided_for.replace(current) == Some(current) {
             return self.denial;
         }
-        let (function, table) = (&mapping.settings.function, (mapping.table, mapping.table_name.as_str()));
-        let decision =
-            RoleSession::for_each(catalog, function, now_ms, |role| role.authorize_stream(table, mapping.stream));
+        let (function, table) =
+            (&mapping.settings.function, (mapping.source.table, mapping.source.table_name.as_str()));
+        let decision = RoleSession::for_each(catalog, function, now_ms, |role| {
+            role.authorize_stream(table, mapping.source.stream)
+        });
         self.denial = match decision {
             Ok(()) => None,
             // Do not blame the policies if the function is gone, and therefore has no role.
@@ -50,8 +52,8 @@ mod tests {
         StartingPosition, StreamView, TableSpec,
     };
     use stator_lambda_model::state::{
-        FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
-        MappingSettings, MappingState, UploadedCode,
+        EventSource, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec,
+        LambdaCatalog, LoggingConfig, MappingChange, MappingSettings, UploadedCode,
     };
     use std::collections::BTreeMap;
 
@@ -80,7 +82,7 @@ mod tests {
     }
 
     /// Returns a catalog with a function and a table, and a mapping from the table's stream to the function.
-    fn setup() -> (Catalog, Mapping) {
+    fn setup() -> (Catalog, TableMapping) {
         let mut catalog = Catalog::default();
         let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
         let identity = ClusterIdentity {
@@ -96,20 +98,10 @@ mod tests {
             catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the change should be applied");
         }
         let table = catalog.table("music").expect("made");
-        let mapping = Mapping {
-            id: MappingId(1),
-            table: table.id,
-            table_name: table.name.clone(),
-            stream: table.streams[0].label,
-            starting: StartingPosition::Latest,
-            settings: MappingSettings::new("arn:aws:lambda:us-east-1:000000000000:function:orders".into()),
-            state: MappingState::Enabled,
-            enabled: true,
-            version: 1,
-            modified_ms: 1_500,
-            result: ProcessingResult::NoRecords,
-            tags: BTreeMap::new(),
-        };
+        let source = EventSource::table(table.id, table.streams[0].label, StartingPosition::Latest);
+        let settings = MappingSettings::new("arn:aws:lambda:us-east-1:000000000000:function:orders".into());
+        catalog.step(MappingChange::create(MappingId(1), source, settings).into(), &Stamp { now_ms: 1_500 }).unwrap();
+        let mapping = catalog.table_mappings().get(MappingId(1)).unwrap();
         (catalog, mapping)
     }
 
@@ -138,7 +130,7 @@ mod tests {
             );
             for (stream, document) in [(true, None), (false, None), (of_stream, Some(statement.clone()))] {
                 let document = document.map(|statement| format!(r#"{{"Statement": {statement}}}"#).into());
-                let stream = stream.then_some(mapping.stream);
+                let stream = stream.then_some(mapping.source.stream);
                 let change = ResourcePolicyChange { table: "music".into(), stream, expected: None, document };
                 let at = Stamp { now_ms: 1_500 };
                 catalog.step(Change::ResourcePolicy(Box::new(change)), &at).expect("the change should be applied");

@@ -20,7 +20,7 @@ use stator_commands::{
 };
 use stator_environment::{BoxFuture, Holder};
 use stator_lambda_model::{
-    state::{FunctionId, Mapping, MappingChange},
+    state::{FunctionId, MappingChange, TableMapping},
     trigger::{Action, Batches, BufferedRecord, Filter, FilterError, Now, Source},
 };
 use stator_replica::LeadershipTransferGuard;
@@ -85,7 +85,7 @@ enum ShardEnd {
 
 pub(super) struct Session<'s, 'm> {
     mapped: &'s mut MappedPartition<'m>,
-    mapping: Arc<Mapping>,
+    mapping: TableMapping,
     source: Arc<Source>,
     filter: Arc<Filter>,
     caller: Arc<Caller>,
@@ -110,7 +110,7 @@ pub(super) struct Session<'s, 'm> {
 
 impl Session<'_, '_> {
     /// Delivers records to the function until this leadership term ends or the mapping changes.
-    pub async fn serve(mapped: &mut MappedPartition<'_>, mapping: &Arc<Mapping>) -> Result<SessionEnd, SessionError> {
+    pub async fn serve(mapped: &mut MappedPartition<'_>, mapping: &TableMapping) -> Result<SessionEnd, SessionError> {
         let (number, mut position) = mapped.open_session().await?;
         let source = Arc::new(source(mapped, mapping)?);
         let filter = Arc::new(Filter::parse(mapping.settings.filters.iter().map(String::as_str))?);
@@ -176,7 +176,7 @@ impl Session<'_, '_> {
             // On each new catalog revision, check whether the stream has ended. The partition closes its stream before
             // the catalog records that change.
             if seen_revision.replace(revision) != Some(revision) {
-                self.mapped.update_stream_end(self.mapping.stream);
+                self.mapped.update_stream_end(self.mapping.source.stream);
             }
             if !self.mapped.leader.is_leader() {
                 return Ok(ShardEnd::Stopped);
@@ -224,7 +224,7 @@ impl Session<'_, '_> {
 
     /// Stops delivering records if the event source mapping has changed, and resets the retry counts if the function
     /// was recreated.
-    fn apply_updates(&mut self, current: &Mapping) {
+    fn apply_updates(&mut self, current: &TableMapping) {
         if !current.runs() || current.settings != self.mapping.settings {
             self.batches.stop();
         }
@@ -278,7 +278,7 @@ impl Session<'_, '_> {
             return;
         }
         self.is_reading = true;
-        let (stream, shard) = (self.mapping.stream, self.shard);
+        let (stream, shard) = (self.mapping.source.stream, self.shard);
         self.ask(ReadShard { stream, shard, from, records_max, wait_ms: 0 }, Event::Read);
     }
 
@@ -396,7 +396,7 @@ impl Session<'_, '_> {
 
     /// Moves the saved position to the beginning of the next shard, or to the end of the stream if there is none.
     async fn next_shard(&mut self) -> Result<TriggerPosition, SessionError> {
-        let (stream, after) = (self.mapping.stream, Some(self.shard));
+        let (stream, after) = (self.mapping.source.stream, Some(self.shard));
         let shards = self.mapped.leader.ask(DescribeShards { stream, after, shards_max: 1 }).await?;
         let read = self.batches.last_read().max(self.checkpoint.saved.done);
         let (position, expired) = match shards.first() {
@@ -415,7 +415,7 @@ impl Session<'_, '_> {
         };
         let (mapping, session) = (self.mapping.id, self.number);
         self.mapped.change(TriggerChange::Move { mapping, session, position: Box::new(position.clone()) }).await?;
-        self.mapped.triggers.metrics.record_expired(&self.mapping, expired);
+        self.mapped.triggers.metrics.record_expired(self.mapped.triggers.node.environment(), &self.mapping, expired);
         Ok(position)
     }
 

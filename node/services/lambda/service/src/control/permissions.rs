@@ -9,40 +9,28 @@ use crate::{
     bucket_destination::record_key,
     no_leader,
     permissions::{
-        FunctionResource, MappingResource, RoleSession, TableResource,
-        caller::{lambda_action, tag_keys},
-        may_assume, roles_of,
+        FunctionResource, MappingResource, RoleSession, TableResource, caller::lambda_action, may_assume, roles_of,
     },
 };
 use stator_aws::{
     Error,
     arn::{Arn, Owner},
 };
-use stator_catalog::{Catalog, Change, MappingId, StreamLabel, TableDescription};
+use stator_catalog::{Catalog, Change, MappingId};
 use stator_cluster::Deadline;
-use stator_dynamodb_model::api::operation::{ItemAccess, streams::label_text};
-use stator_gateway::{Action, Call, Context};
+use stator_dynamodb_model::api::operation::{ItemAccess, READ_ACTIONS, streams::label_text};
+use stator_gateway::{Action, Call, Context, Keys};
 use stator_iam::{Iam, LAMBDA_SERVICE};
 use stator_item::{Item, Value};
-use stator_kinesis_model::state::Stream;
 use stator_lambda_model::{
     api::{
         FunctionReference, LambdaError, function_arn, layer_arn,
         operation::{ChangeRequest, CreateFunction, Destination, ZipSource},
     },
-    state::{self as state, FunctionLayer, LambdaCatalog, MappingChange, MappingSettings},
+    state::{self as state, EventSource, FunctionLayer, LambdaCatalog, MappingSettings, direct_invocation_keys},
 };
-use stator_sqs_model::state::Queue;
+use stator_sqs_model::state::Queues;
 use std::{collections::BTreeMap, sync::Arc};
-
-/// The resource from which an event source mapping reads.
-#[derive(Clone, Copy)]
-pub(super) enum MappingSource<'a> {
-    Table(&'a TableDescription, StreamLabel),
-    Queue(&'a Queue),
-    /// A stream, and the mapping's `EventSourceArn`, which may name one of its consumers.
-    Kinesis(&'a Stream, &'a str),
-}
 
 /// Checks the further permissions of one request.
 pub(super) struct Authorizer<'a, 'c> {
@@ -62,7 +50,7 @@ impl Authorizer<'_, '_> {
     pub(super) async fn authorize_creation(&self, input: &CreateFunction) -> Result<(), LambdaError> {
         let (name, configuration) = (&input.function.name, &input.spec.configuration);
         if !input.spec.tags.is_empty() {
-            let (function, keys) = (FunctionResource::new(name, None), tag_keys(&input.spec.tags));
+            let (function, keys) = (FunctionResource::new(name, None), Keys::tagging(&input.spec.tags));
             self.call.authorize_with(lambda_action("TagResource"), &function, &keys)?;
         }
         self.authorize_layers(&configuration.layers)?;
@@ -159,67 +147,49 @@ impl Authorizer<'_, '_> {
         let Some(destination) = Destination::parse(arn, self.owner) else { return Ok(()) };
         let session = RoleSession::new(catalog, function, role, self.functions.environment.clock.wall_ms());
         let source = format!("async/{function}");
+        self.check_destination_caller(catalog, &destination, &source)?;
         self.try_destination(catalog, &session, &destination, &source).map_err(LambdaError::invalid)
-    }
-
-    /// Checks the permissions of the caller and of the function's role for the mapping of a table's stream.
-    pub(super) async fn authorize_mapping(&self, change: &MappingChange) -> Result<(), LambdaError> {
-        let (MappingChange::Create { id, settings, .. } | MappingChange::Update { id, settings, .. }) = change else {
-            return Ok(());
-        };
-        if let MappingChange::Create { tags, .. } = change {
-            self.authorize_mapping_tags(*id, tags)?;
-        }
-        let Some(catalog) = self.catalog_for_roles().await? else { return Ok(()) };
-        let known = catalog.mappings().get(*id);
-        let source = match change {
-            MappingChange::Create { table, stream, .. } => {
-                catalog.stream_of(*table, *stream, 0).map(|found| (*table, found.0.name.as_str(), *stream))
-            }
-            _ => known.map(|known| (known.table, known.table_name.as_str(), known.stream)),
-        };
-        let is_enabled = matches!(change, MappingChange::Update { enabled: Some(true), .. });
-        if is_enabled || known.is_none_or(|known| known.settings != *settings) {
-            let stream = source.and_then(|(table, _, stream)| {
-                Some(MappingSource::Table(catalog.stream_of(table, stream, 0)?.0, stream))
-            });
-            self.check_mapping_caller(stream, &settings.function)?;
-        }
-        self.authorize_mapping_role(&catalog, (*id, known.map(|known| &known.settings)), settings, &|session| {
-            let Some((table, name, stream)) = source else { return Ok(()) };
-            session.authorize_stream((table, name), stream).map_err(|denial| {
-                format!(
-                    "Cannot access stream {}. Please ensure the role can perform the GetRecords, GetShardIterator, \
-                     DescribeStream, and ListStreams Actions on your stream in IAM. {denial}",
-                    self.owner.stream_arn(name, &label_text(stream))
-                )
-            })
-        })
     }
 
     /// Checks that a mapping does nothing for its caller that a policy denies it: reading `source`, if that exists, and
     /// invoking `function`. AWS asks the caller for neither permission, so no `Allow` is needed.
-    pub(super) fn check_mapping_caller(&self, source: Option<MappingSource<'_>>, function: &str) -> Result<(), Error> {
+    pub(super) fn check_mapping_caller(
+        &self,
+        catalog: &Catalog,
+        source: &EventSource,
+        function: &str,
+    ) -> Result<(), Error> {
         let call = self.call;
         if let Some(reference) = FunctionReference::parse(function) {
             let function = FunctionResource::new(&reference.name, reference.qualifier.as_deref());
-            call.check_not_denied(lambda_action("InvokeFunction"), &function, &())?;
+            call.check_not_denied(lambda_action("InvokeFunction"), &function, &direct_invocation_keys())?;
         }
         let check = |service, names: &[&str], resource: &dyn stator_gateway::Resource, keys: &dyn Context| {
             names.iter().try_for_each(|name| call.check_not_denied(Action { service, name }, resource, keys))
         };
         match source {
-            None => Ok(()),
-            Some(MappingSource::Table(table, stream)) => {
+            EventSource::Table(source) => {
+                let stream = source.stream;
+                let Some((table, _)) = catalog.stream_of(source.table, stream, 0) else { return Ok(()) };
                 let resource =
                     &TableResource { id: table.id, name: &table.name, stream: Some(stream), tags: Some(&table.tags) };
                 check("dynamodb", &["GetShardIterator"], resource, &())?;
-                check("dynamodb", &["GetRecords"], resource, &ItemAccess::all().without_table("GetRecords"))
+                check("dynamodb", &["GetRecords"], resource, &ItemAccess::all().without_table("GetRecords"))?;
+                // The records contain the table's items.
+                let table = &TableResource { stream: None, ..*resource };
+                READ_ACTIONS
+                    .iter()
+                    .try_for_each(|name| check("dynamodb", &[name], table, &ItemAccess::all().without_table(name)))
             }
-            Some(MappingSource::Queue(queue)) => check("sqs", &["ReceiveMessage", "DeleteMessage"], queue, &()),
-            Some(MappingSource::Kinesis(stream, source_arn)) => {
+            EventSource::Queue(source) => {
+                let Some(queue) = catalog.section::<Queues>().get(source.name()) else { return Ok(()) };
+                check("sqs", &["ReceiveMessage", "DeleteMessage"], &**queue, &())
+            }
+            EventSource::Kinesis(source) => {
+                let Some(stream) = source.find(catalog).map(Arc::as_ref) else { return Ok(()) };
                 check("kinesis", &["GetRecords", "GetShardIterator"], stream, &())?;
-                let Some(consumer) = stream.consumers.iter().find(|one| one.arn == source_arn) else { return Ok(()) };
+                let Some(consumer) = stream.consumers.iter().find(|one| one.arn == source.arn) else { return Ok(()) };
+                check("kinesis", &["SubscribeToShard"], stream, &())?;
                 check("kinesis", &["SubscribeToShard"], consumer, &())
             }
         }
@@ -230,18 +200,17 @@ impl Authorizer<'_, '_> {
         if tags.is_empty() {
             return Ok(());
         }
-        self.call.authorize_with(lambda_action("TagResource"), &MappingResource(id), &tag_keys(tags))
+        self.call.authorize_with(lambda_action("TagResource"), &MappingResource(id), &Keys::tagging(tags))
     }
 
-    /// Checks that the function's role may read a mapping's stream and write to its destination. An update that changes
+    /// Checks that the function's role may read a mapping's source and write to its destination. An update that changes
     /// neither the function nor the destination of the `known` settings is not checked, so that a mapping whose role
     /// has lost its permissions can be disabled.
     pub(super) fn authorize_mapping_role(
         &self,
         catalog: &Catalog,
-        (id, known): (MappingId, Option<&MappingSettings>),
+        (id, source, known): (MappingId, &EventSource, Option<&MappingSettings>),
         settings: &MappingSettings,
-        authorize_read: &dyn Fn(&RoleSession<'_>) -> Result<(), String>,
     ) -> Result<(), LambdaError> {
         let has_new_function = known.is_none_or(|known| known.function != settings.function);
         let is_new = has_new_function || known.is_some_and(|known| known.on_failure != settings.on_failure);
@@ -251,15 +220,82 @@ impl Authorizer<'_, '_> {
             state::Destination::Table(table) => Some(Destination::Table(table.clone())),
             state::Destination::Bucket(bucket) => Some(Destination::Bucket(bucket.clone())),
         });
-        let now_ms = self.functions.environment.clock.wall_ms();
+        let (prefix, now_ms) = (format!("{id}/shard"), self.functions.environment.clock.wall_ms());
+        destination.iter().try_for_each(|destination| self.check_destination_caller(catalog, destination, &prefix))?;
         let decision = RoleSession::for_each(catalog, &settings.function, now_ms, |session| {
             if has_new_function {
-                authorize_read(session)?;
+                self.authorize_read(catalog, session, source)?;
             }
             let Some(destination) = &destination else { return Ok(()) };
-            self.try_destination(catalog, session, destination, &format!("{id}/shard"))
+            self.try_destination(catalog, session, destination, &prefix)
         });
         decision.map_err(LambdaError::invalid)
+    }
+
+    /// Checks that a role may read a source, if that exists.
+    fn authorize_read(&self, catalog: &Catalog, role: &RoleSession<'_>, source: &EventSource) -> Result<(), String> {
+        match source {
+            EventSource::Table(source) => {
+                let Some((table, _)) = catalog.stream_of(source.table, source.stream, 0) else { return Ok(()) };
+                role.authorize_stream((table.id, &table.name), source.stream).map_err(|denial| {
+                    format!(
+                        "Cannot access stream {}. Please ensure the role can perform the GetRecords, GetShardIterator, \
+                         DescribeStream, and ListStreams Actions on your stream in IAM. {denial}",
+                        self.owner.stream_arn(&table.name, &label_text(source.stream))
+                    )
+                })
+            }
+            EventSource::Queue(source) => {
+                catalog.section::<Queues>().get(source.name()).map_or(Ok(()), |queue| role.authorize_polling(queue))
+            }
+            EventSource::Kinesis(source) => {
+                source.find(catalog).map_or(Ok(()), |stream| role.authorize_kinesis(stream, &source.arn))
+            }
+        }
+    }
+
+    /// Checks that no policy denies the caller what a destination does for it. AWS checks only the function's role, so
+    /// no `Allow` is needed. `source` is as for [`Self::try_destination`].
+    fn check_destination_caller(
+        &self,
+        catalog: &Catalog,
+        destination: &Destination,
+        source: &str,
+    ) -> Result<(), Error> {
+        let check = |service, name, resource: &dyn stator_gateway::Resource, keys: &dyn Context| {
+            self.call.check_not_denied(Action { service, name }, resource, keys)
+        };
+        let send = |service, name| {
+            let receiver = crate::permissions::receiver(catalog, self.owner, destination);
+            receiver.map_or(Ok(()), |receiver| check(service, name, &*receiver, &()))
+        };
+        match destination {
+            Destination::Queue(_) => send("sqs", "SendMessage"),
+            Destination::Topic(_) => send("sns", "Publish"),
+            Destination::Bus(_) => send("events", "PutEvents"),
+            Destination::Function(target) => {
+                check("lambda", "InvokeFunction", &FunctionResource::of(catalog, target), &direct_invocation_keys())
+            }
+            Destination::Bucket(bucket) => {
+                let key =
+                    record_key(source, self.functions.environment.clock.wall_ms(), &self.functions.new_request_id());
+                check("s3", "PutObject", &format!("arn:aws:s3:::{bucket}/{key}"), &())
+            }
+            Destination::Table(name) => {
+                let all = ItemAccess::all();
+                let keys = &all.without_table("PutItem");
+                // A mapping's destination table may be created later.
+                let Some(table) = catalog.table(name) else {
+                    return check("dynamodb", "PutItem", &self.owner.table_arn(name), keys);
+                };
+                check(
+                    "dynamodb",
+                    "PutItem",
+                    &TableResource { id: table.id, name, stream: None, tags: Some(&table.tags) },
+                    keys,
+                )
+            }
+        }
     }
 
     /// Authorizes the delivery of a sample record. Each real delivery is authorized again, with its own key and

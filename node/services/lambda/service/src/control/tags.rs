@@ -1,35 +1,19 @@
 //! Implements the operations on the tags of functions and event source mappings.
 
-use super::{Body, ControlCall, kinesis_mappings::KinesisMappingCall, queue_mappings::QueueMappingCall};
+use super::{Body, ControlCall};
 use crate::permissions::MappingResource;
 use stator_aws::model::ToJson;
-use stator_lambda_model::{
-    api::{
-        LambdaError,
-        generated::{ListTagsRequest, ListTagsResponse},
-        operation::{TagRequest, TaggedResource},
-    },
-    state::{KinesisMappingChange, LambdaCatalog, MappingChange, QueueMappingChange},
+use stator_lambda_model::api::{
+    LambdaError,
+    generated::{ListTagsRequest, ListTagsResponse},
+    operation::{TagRequest, TaggedResource},
 };
 
 impl ControlCall<'_, '_> {
     pub(super) async fn change_tags(&self, request: TagRequest) -> Body {
         match request {
             TagRequest::Function(change) => self.apply(change).await,
-            TagRequest::Mapping(change) => {
-                let catalog = self.catalog().await;
-                match change {
-                    MappingChange::ChangeTags { id, set, remove } if catalog.queue_mappings().get(id).is_some() => {
-                        let change = QueueMappingChange::ChangeTags { id, set, remove };
-                        QueueMappingCall(self).apply(change, LambdaError::from).await.map(|_| Vec::new())
-                    }
-                    MappingChange::ChangeTags { id, set, remove } if catalog.kinesis_mappings().get(id).is_some() => {
-                        let change = KinesisMappingChange::ChangeTags { id, set, remove };
-                        KinesisMappingCall(self).apply(change, LambdaError::from).await.map(|_| Vec::new())
-                    }
-                    change => self.change_mapping(change, LambdaError::from).await.map(|_| Vec::new()),
-                }
-            }
+            TagRequest::Mapping(change) => self.change_mapping(change, LambdaError::from).await.map(|_| Vec::new()),
         }
     }
 

@@ -23,18 +23,12 @@ use stator_lambda_model::{
     },
     state::LambdaCatalog,
 };
-use std::collections::BTreeMap;
 
 const URL_AUTH_TYPE: &str = "lambda:FunctionUrlAuthType";
 
 /// Returns the action `lambda:<name>`.
 pub(crate) fn lambda_action(name: &str) -> Action<'_> {
     Action { service: "lambda", name }
-}
-
-/// Returns `aws:RequestTag/<key>` and `aws:TagKeys`.
-pub(crate) fn tag_keys(tags: &BTreeMap<String, String>) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
 /// Decides whether the caller may perform the operation. Fails with `AccessDenied`.
@@ -63,7 +57,7 @@ impl Decision<'_, '_> {
             (Operation::CreateFunction, _) => self.create_function(action),
             (Operation::CreateEventSourceMapping, _) => {
                 let keys = self.input::<CreateEventSourceMappingRequest>().map(|input| {
-                    self.with_function_arn(tag_keys(&input.tags.unwrap_or_default()), &input.function_name)
+                    self.with_function_arn(Keys::tagging(&input.tags.unwrap_or_default()), &input.function_name)
                 });
                 self.call.authorize_with(action, &ANY_RESOURCE, &keys.unwrap_or_default())
             }
@@ -133,7 +127,7 @@ impl Decision<'_, '_> {
     fn keys(&self) -> Keys {
         let keys = Keys::default();
         match self.operation {
-            Operation::TagResource => self.input::<TagResourceRequest>().map(|input| tag_keys(&input.tags)),
+            Operation::TagResource => self.input::<TagResourceRequest>().map(|input| Keys::tagging(&input.tags)),
             Operation::UntagResource => {
                 self.input::<UntagResourceRequest>().map(|input| keys.with("aws:TagKeys", input.tag_keys))
             }
@@ -158,7 +152,7 @@ impl Decision<'_, '_> {
             });
         };
         let name = FunctionReference::parse(&input.function_name).map_or(input.function_name, |given| given.name);
-        let keys = self.with_layers(tag_keys(&input.tags.unwrap_or_default()), input.layers);
+        let keys = self.with_layers(Keys::tagging(&input.tags.unwrap_or_default()), input.layers);
         self.call.authorize_with(action, &FunctionResource::new(&name, None), &keys)
     }
 

@@ -57,17 +57,12 @@ pub(crate) struct MappingResource(pub MappingId);
 impl MappingResource {
     /// Returns the mapping's tags, if it exists.
     pub fn tags<'c>(&self, catalog: &'c Catalog) -> Option<&'c BTreeMap<String, String>> {
-        let of_queue = || Some(&catalog.queue_mappings().get(self.0)?.tags);
-        let of_kinesis = || Some(&catalog.kinesis_mappings().get(self.0)?.tags);
-        catalog.mappings().get(self.0).map(|mapping| &mapping.tags).or_else(of_queue).or_else(of_kinesis)
+        catalog.mappings().get(self.0).map(|mapping| &mapping.tags)
     }
 
     /// Returns the ARN of the mapping's function, if the mapping exists.
     pub fn function<'c>(&self, catalog: &'c Catalog) -> Option<&'c str> {
-        let of_queue = || Some(catalog.queue_mappings().get(self.0)?.settings.function.as_str());
-        let of_kinesis = || Some(catalog.kinesis_mappings().get(self.0)?.settings.function.as_str());
-        let of_table = catalog.mappings().get(self.0).map(|mapping| mapping.settings.function.as_str());
-        of_table.or_else(of_queue).or_else(of_kinesis)
+        catalog.mappings().get(self.0).map(|mapping| mapping.settings.function.as_str())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the event source mappings of Kinesis streams.
 
 use super::*;
-use crate::control::kinesis_mappings::latest;
+use crate::control::mappings::latest;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use stator_catalog::{MappingId, ResizeChange, SystemTable};
@@ -12,7 +12,7 @@ use stator_kinesis_model::state::{
 };
 use stator_kinesis_service::shards::{NewRecord, complete_change};
 use stator_lambda_model::state::{
-    Destination, KinesisMapping, KinesisMappingChange, KinesisStart, MappingSettings, ProcessingResult,
+    Destination, EventSource, KinesisStart, MappingChange, MappingSettings, ProcessingResult,
 };
 use stator_messages::EntityId;
 use stator_testkit::simulate;
@@ -46,19 +46,9 @@ impl<'c> TestStream<'c> {
     }
 
     async fn map(self, id: MappingId, start: KinesisStart, settings: MappingSettings) {
-        let (source_arn, result, tags) = (self.get().arn.clone(), ProcessingResult::NoRecords, BTreeMap::new());
-        let mapping = KinesisMapping {
-            id,
-            source_arn,
-            stream: self.1,
-            start,
-            settings,
-            enabled: true,
-            modified_ms: 0,
-            result,
-            tags,
-        };
-        self.0.change(KinesisMappingChange::Create(Box::new(mapping))).await;
+        self.0
+            .change(MappingChange::create(id, EventSource::kinesis(self.get().arn.clone(), self.1, start), settings))
+            .await;
     }
 
     /// Puts records whose data is their partition key, which is the only part of an event that the runner can read.
@@ -117,9 +107,7 @@ fn assert_ordered(runs: &[Run]) {
 }
 
 async fn update(cluster: &Cluster, settings: MappingSettings, enabled: bool) {
-    let known = cluster.functions().tables.catalog().kinesis_mappings().get(ID).unwrap().settings.clone();
-    let (expected, settings, enabled) = (Box::new(known), Box::new(settings), Some(enabled));
-    cluster.change(KinesisMappingChange::Update { id: ID, expected, settings, enabled }).await;
+    cluster.change(MappingChange::Update { id: ID, expected: None, settings, enabled: Some(enabled) }).await;
 }
 
 async fn wait_for_result(cluster: &Cluster, result: ProcessingResult) {
@@ -254,7 +242,7 @@ fn idle_mapping_saves_nothing_and_a_deleted_one_leaves_no_positions() {
         sleep(Duration::from_secs(25)).await;
         assert_eq!((saves(&cluster).await, cluster.functions().tables.catalog().revision()), before);
         assert_eq!(before.0.len(), 1);
-        cluster.change(KinesisMappingChange::Delete(ID)).await;
+        cluster.change(MappingChange::Delete { id: ID }).await;
         sleep(Duration::from_secs(12)).await;
         assert!(saves(&cluster).await.is_empty());
     });

@@ -4,7 +4,7 @@ use super::*;
 use serde_json::json;
 use stator_catalog::{MappingId, ResourcePolicy};
 use stator_item::{Lineage, lineage::VISITS_MAX};
-use stator_lambda_model::state::{ProcessingResult, QueueMapping, QueueMappingChange, QueueMappingSettings};
+use stator_lambda_model::state::{EventSource, MappingChange, MappingSettings, ProcessingResult};
 use stator_messages::{Append, Mode};
 use stator_sqs_model::{
     api::message::{Content, message_id},
@@ -14,8 +14,8 @@ use stator_testkit::simulate;
 
 const ID: MappingId = MappingId(1);
 
-fn defaults() -> QueueMappingSettings {
-    QueueMappingSettings::new(arn("lambda", "function:f"))
+fn defaults() -> MappingSettings {
+    MappingSettings::for_queue(arn("lambda", "function:f"))
 }
 
 fn policy(effect: &str, action: &str) -> Option<ResourcePolicy> {
@@ -34,10 +34,8 @@ async fn create_queue(cluster: &Cluster, name: &str) -> Queue {
     queue
 }
 
-async fn map(cluster: &Cluster, queue: &Queue, settings: QueueMappingSettings) {
-    let (queue_arn, result, tags) = (arn("sqs", &queue.name), ProcessingResult::NoRecords, BTreeMap::new());
-    let mapping = QueueMapping { id: ID, queue_arn, settings, enabled: true, modified_ms: 0, result, tags };
-    cluster.change(QueueMappingChange::Create(Box::new(mapping))).await;
+async fn map(cluster: &Cluster, queue: &Queue, settings: MappingSettings) {
+    cluster.change(MappingChange::create(ID, EventSource::queue(arn("sqs", &queue.name)), settings)).await;
 }
 
 /// Sends messages with these bodies and visits of the function, and returns their ids. In a FIFO queue, a body starts
@@ -87,8 +85,7 @@ fn batching_window_gathers_the_messages_that_pass_the_filter() {
     simulate(1, async {
         let cluster = Cluster::start(1).await;
         let (queue, filters) = (create_queue(&cluster, "q").await, vec![r#"{"body": [{"prefix": "a"}]}"#.to_owned()]);
-        map(&cluster, &queue, QueueMappingSettings { batch_size: 100, batching_window_s: 10, filters, ..defaults() })
-            .await;
+        map(&cluster, &queue, MappingSettings { batch_size: 100, batching_window_s: 10, filters, ..defaults() }).await;
         send(&cluster, &queue, plain(["a1", "b1"])).await;
         sleep(Duration::from_secs(8)).await;
         send(&cluster, &queue, plain(["a2"])).await;
@@ -105,7 +102,7 @@ fn partial_failure_in_a_fifo_queue_repeats_the_rest_of_the_group_in_order() {
         let ids = send(&cluster, &queue, plain(["a1", "a2", "a3", "b1"])).await;
         let response = json!({ "batchItemFailures": [{ "itemIdentifier": ids[1] }] });
         *cluster.outside.response.lock() = Some(response.to_string().into());
-        map(&cluster, &queue, QueueMappingSettings { reports_failures: true, ..defaults() }).await;
+        map(&cluster, &queue, MappingSettings { reports_failures: true, ..defaults() }).await;
         wait_for_depth(&cluster, &queue, 2).await;
         *cluster.outside.response.lock() = None;
         send(&cluster, &queue, plain(["a4"])).await;
@@ -160,7 +157,7 @@ fn tagging_the_queue_does_not_release_a_batch_in_its_window() {
     simulate(10, async {
         let cluster = Cluster::start(1).await;
         let queue = create_queue(&cluster, "q").await;
-        map(&cluster, &queue, QueueMappingSettings { batching_window_s: 10, ..defaults() }).await;
+        map(&cluster, &queue, MappingSettings { batching_window_s: 10, ..defaults() }).await;
         send(&cluster, &queue, plain(["a"])).await;
         sleep(Duration::from_secs(4)).await;
         let tags = BTreeMap::from([("team".to_owned(), "a".to_owned())]);
@@ -175,7 +172,7 @@ fn concurrency_grows_with_the_backlog_up_to_the_mappings_maximum() {
         let cluster = Cluster::start(1).await;
         let queue = create_queue(&cluster, "q").await;
         send(&cluster, &queue, (0..60).map(|number| (format!("{number}<slow>"), 0))).await;
-        map(&cluster, &queue, QueueMappingSettings { batch_size: 1, concurrency_max: Some(12), ..defaults() }).await;
+        map(&cluster, &queue, MappingSettings { batch_size: 1, concurrency_max: Some(12), ..defaults() }).await;
         wait_for_depth(&cluster, &queue, 0).await;
         let runs = cluster.runs();
         let running =
@@ -225,9 +222,9 @@ fn mapping_receives_nothing_while_it_is_disabled_or_its_role_is_denied() {
         map(&cluster, &queue, defaults()).await;
         send(&cluster, &queue, plain(["first"])).await;
         wait_for_depth(&cluster, &queue, 0).await;
-        let enable = |enabled| QueueMappingChange::Update {
+        let enable = |enabled| MappingChange::Update {
             id: ID,
-            expected: Box::new(defaults()),
+            expected: Some(Box::new(defaults())),
             settings: defaults(),
             enabled: Some(enabled),
         };
@@ -269,7 +266,7 @@ fn batch_whose_first_message_expires_during_throttles_or_its_window_delivers_the
             sleep(Duration::from_secs(40)).await;
             send(&cluster, &queue, plain(["a2"])).await;
             cluster.outside.has_no_capacity.store(true, Ordering::Relaxed);
-            map(&cluster, &queue, QueueMappingSettings { batching_window_s, ..defaults() }).await;
+            map(&cluster, &queue, MappingSettings { batching_window_s, ..defaults() }).await;
             sleep(Duration::from_secs(35)).await;
             cluster.outside.has_no_capacity.store(false, Ordering::Relaxed);
             let run = cluster.wait_for_runs(1).await.remove(0);

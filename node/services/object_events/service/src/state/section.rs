@@ -4,7 +4,7 @@ use crate::state::Configuration;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{self, Event, Section, Unused},
+    section::{self, Backup, Event, Section, Unused},
 };
 use stator_messages::EntityId;
 use std::{collections::BTreeMap, sync::Arc};
@@ -154,6 +154,7 @@ impl NotifyingBuckets {
 
 impl Section for NotifyingBuckets {
     const NUMBER: u8 = 138;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = BucketChange;
     type Outcome = Unused;
     type Refusal = BucketRefusal;

@@ -32,7 +32,7 @@ impl Request<'_> {
     pub async fn create_group(&self, input: CreateScheduleGroupInput) -> Answer<CreateScheduleGroupOutput> {
         let CreateScheduleGroupInput { name, client_token, tags } = input;
         let tags = tags_of(&tags.unwrap_or_default())?;
-        let keys = request_tags(&tags);
+        let keys = Keys::tagging(&tags);
         self.authorize_group(&name, &keys).await?;
         if !tags.is_empty() {
             self.authorize(Operation::TagResource, &Named { group: &name, schedule: None }, &keys)?;
@@ -85,13 +85,13 @@ impl Request<'_> {
 
     pub async fn tag(&self, input: TagResourceInput) -> Answer<()> {
         let (name, set) = (self.group_name(&input.resource_arn), tags_of(&input.tags)?);
-        self.authorize_group(&name, &request_tags(&set)).await?;
+        self.authorize_group(&name, &Keys::tagging(&set)).await?;
         self.change(GroupChange::Tag { name, set, remove: Vec::new() }).await
     }
 
     pub async fn untag(&self, input: UntagResourceInput) -> Answer<()> {
         let name = self.group_name(&input.resource_arn);
-        self.authorize_group(&name, &Keys::default().with("aws:TagKeys", &input.tag_keys)).await?;
+        self.authorize_group(&name, &Keys::untagging(&input.tag_keys)).await?;
         self.change(GroupChange::Tag { name, set: Tags::new(), remove: input.tag_keys }).await
     }
 
@@ -101,8 +101,4 @@ impl Request<'_> {
         let tags = self.group(&name)?.tags.clone().into_iter().map(|(key, value)| Tag { key, value });
         Ok(ListTagsForResourceOutput { tags: Some(tags.collect()) })
     }
-}
-
-fn request_tags(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }

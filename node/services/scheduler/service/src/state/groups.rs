@@ -1,9 +1,10 @@
 //! Schedule groups. A clone of the cluster keeps them, but has no schedules.
 
 use serde::{Deserialize, Serialize};
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
-    section::{Section, Unused},
+    section::{Backup, Section, Unused},
 };
 use std::{
     collections::BTreeMap,
@@ -14,13 +15,11 @@ use std::{
 pub const DEFAULT_GROUP: &str = "default";
 // AWS's default quotas.
 const GROUPS_MAX: usize = 500;
-const TAGS_MAX: usize = 50;
 
 /// The default group until it gets tags. Its id is 0.
 static UNTAGGED_DEFAULT_GROUP: LazyLock<Arc<Group>> = LazyLock::new(Arc::default);
 
-/// The tags of a group, by key.
-pub type Tags = BTreeMap<String, String>;
+pub use stator_aws::tags::Tags;
 
 /// All schedule groups.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -132,8 +131,7 @@ impl Groups {
             GroupChange::FinishDeletion(id) => self.stored.retain(|_, group| group.id != id || !group.is_deleting),
             GroupChange::Tag { name, set, remove } => {
                 let tags = &mut self.group_mut(name)?.tags;
-                tags.retain(|key, _| !remove.contains(key));
-                tags.extend(set);
+                stator_aws::tags::apply(tags, set, &remove);
             }
             GroupChange::Restore { group, .. } if group.is_deleting => {}
             GroupChange::Restore { name, group } => match self.group(&name) {
@@ -163,6 +161,7 @@ impl Groups {
 
 impl Section for Groups {
     const NUMBER: u8 = 133;
+    const BACKUP: Backup = Backup::Coordinated;
     type Change = GroupChange;
     type Outcome = Unused;
     type Refusal = GroupRefusal;

@@ -2,13 +2,14 @@
 
 use crate::state::{
     Attributes, ConfirmationState, FILTER_POLICIES_MAX, Id, SECTION_BYTES_MAX, SUBSCRIPTIONS_MAX, Subscription,
-    TAGS_MAX, TOPIC_BYTES_MAX, TOPICS_MAX, Topic, Topics, attribute,
+    TOPIC_BYTES_MAX, TOPICS_MAX, Topic, Topics, attribute,
 };
 use serde::{Deserialize, Serialize};
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, ResourcePolicy, Stamp,
     deleted_secrets::Secrets,
-    section::{Event, ListedPolicy, Section, Unused},
+    section::{Backup, Event, ListedPolicy, Section, Unused},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -81,6 +82,7 @@ stator_catalog::section_from!(Topics: TopicRefusal => CatalogRefusal);
 
 impl Section for Topics {
     const NUMBER: u8 = 131;
+    const BACKUP: Backup = Backup::Coordinated;
     const SECRETS: Option<fn(&Self, &mut Secrets)> = Some(|state, secrets| {
         for subscription in state.iter().flat_map(|topic| topic.webhooks()) {
             secrets.add(&(&subscription.endpoint, subscription.confirmation.as_ref().map(|one| &one.token)));

@@ -1,5 +1,6 @@
 use crate::state::*;
 use proptest::prelude::*;
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{
     Catalog, Outcome, Secret, Stamp,
     section::{Event, Section},

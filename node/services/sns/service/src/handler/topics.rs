@@ -3,7 +3,7 @@
 use super::request::{Request, action};
 use crate::entities::{self, TOPIC, WEBHOOK};
 use futures::{StreamExt, TryStreamExt, stream};
-use stator_aws::{pagination, query::QueryError, tags::Tags};
+use stator_aws::{pagination, query::QueryError};
 use stator_catalog::ResourcePolicy;
 use stator_gateway::{ANY_RESOURCE, Keys};
 use stator_sns_model::{
@@ -27,7 +27,7 @@ pub(super) async fn create(request: &Request<'_>) -> Result<Vec<u8>, QueryError>
         return Err(invalid("Topic Name", "a name has 1 to 256 letters, digits, hyphens and underscores"));
     }
     let (given, tags) = (given.unwrap_or_default(), names::parse_tags(&tags.unwrap_or_default())?);
-    let keys = tag_keys(&tags);
+    let keys = Keys::tagging(&tags);
     let existing = request.authorize(&name, &keys)?;
     if !tags.is_empty() {
         request.call.authorize_with(action("TagResource"), &request.resource(&name), &keys)?;
@@ -141,14 +141,14 @@ async fn replace_policy(request: &Request<'_>, topic: &Topic, document: Option<S
 pub(super) async fn tag(request: &Request<'_>) -> Result<Vec<u8>, QueryError> {
     let TagResourceRequest { resource_arn, tags } = request.input()?;
     let tags = names::parse_tags(&tags)?;
-    let topic = tagged_topic(request, &resource_arn, &tag_keys(&tags))?;
+    let topic = tagged_topic(request, &resource_arn, &Keys::tagging(&tags))?;
     request.update(topic, Update::Tag(tags)).await?;
     request.respond(&TagResourceResponse {})
 }
 
 pub(super) async fn untag(request: &Request<'_>) -> Result<Vec<u8>, QueryError> {
     let UntagResourceRequest { resource_arn, tag_keys } = request.input()?;
-    let topic = tagged_topic(request, &resource_arn, &Keys::default().with("aws:TagKeys", &tag_keys))?;
+    let topic = tagged_topic(request, &resource_arn, &Keys::untagging(&tag_keys))?;
     request.update(topic, Update::Untag(tag_keys)).await?;
     request.respond(&UntagResourceResponse {})
 }
@@ -163,8 +163,4 @@ pub(super) fn list_tags(request: &Request<'_>) -> Result<Vec<u8>, QueryError> {
 fn tagged_topic<'r>(request: &Request<'r>, arn: &str, keys: &Keys) -> Result<&'r Topic, QueryError> {
     let topic = request.authorize(names::topic_name("ResourceArn", arn, &request.owner)?, keys)?;
     topic.ok_or_else(|| QueryError(errors::RESOURCE_NOT_FOUND.response("Resource does not exist")))
-}
-
-fn tag_keys(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }

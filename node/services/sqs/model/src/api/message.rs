@@ -71,7 +71,7 @@ impl Attribute {
             true => (Some(self.value), None),
             false => (None, Some(String::from_utf8_lossy(&self.value).into_owned())),
         };
-        MessageAttributeValue { binary_value, data_type: self.data_type, string_value }
+        MessageAttributeValue { binary_value, data_type: self.data_type, string_value, ..Default::default() }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     },
     state::{MESSAGE_BYTES_MAX, Queue, VISIBILITY_TIMEOUT_MAX_S},
 };
-use stator_aws::tags::{self, Tags};
+use stator_aws::tags::{self, TAGS_MAX, Tags};
 use stator_item::{Lineage, Uuid};
 use stator_messages::NewMessage;
 use std::{collections::BTreeMap, ops::RangeInclusive};
@@ -23,7 +23,6 @@ pub const BATCH_MAX: u64 = 10;
 pub const DELAY_MAX_S: u64 = 900;
 /// The longest wait of a long poll.
 pub const WAIT_MAX_S: u64 = 20;
-const TAGS_MAX: usize = 50;
 
 /// Returns an optional integer parameter, or fails with `InvalidParameterValue` if it is out of range.
 pub fn in_range(parameter: &str, value: Option<i64>, range: RangeInclusive<u64>) -> Result<Option<u64>, SqsError> {
@@ -72,7 +71,10 @@ pub fn check_tags(all: &Tags) -> Result<(), SqsError> {
     if all.len() > TAGS_MAX {
         return Err(SqsError::invalid(format!("A queue can have at most {TAGS_MAX} tags.")));
     }
-    if all.iter().all(|(key, value)| !key.starts_with("aws:") && is_valid(key, 1..=128) && is_valid(value, 0..=256)) {
+    if all
+        .iter()
+        .all(|(key, value)| !stator_aws::tags::is_reserved(key) && is_valid(key, 1..=128) && is_valid(value, 0..=256))
+    {
         return Ok(());
     }
     Err(SqsError::invalid(
@@ -88,10 +90,17 @@ pub struct Outgoing {
     pub content: Content,
     delay_s: Option<i64>,
     system_attributes: BTreeMap<String, Attribute>,
+    has_list_values: bool,
+}
+
+/// Empty lists are accepted, because Lambda's events have them, and functions send such attributes on.
+fn has_list_values(value: &MessageAttributeValue) -> bool {
+    value.string_list_values.as_ref().is_some_and(|list| !list.is_empty())
+        || value.binary_list_values.as_ref().is_some_and(|list| !list.is_empty())
 }
 
 fn attributes_of(all: Option<BTreeMap<String, MessageAttributeValue>>) -> BTreeMap<String, Attribute> {
-    let convert = |MessageAttributeValue { binary_value, data_type, string_value }| {
+    let convert = |MessageAttributeValue { binary_value, data_type, string_value, .. }| {
         let attribute = Attribute { data_type, value: Default::default() };
         let value = if attribute.is_binary() { binary_value } else { string_value.map(Into::into) };
         Attribute { value: value.unwrap_or_default(), ..attribute }
@@ -101,6 +110,8 @@ fn attributes_of(all: Option<BTreeMap<String, MessageAttributeValue>>) -> BTreeM
 
 impl From<SendMessageBatchRequestEntry> for Outgoing {
     fn from(entry: SendMessageBatchRequestEntry) -> Outgoing {
+        let maps = entry.message_attributes.iter().chain(&entry.message_system_attributes);
+        let has_list_values = maps.flat_map(BTreeMap::values).any(has_list_values);
         let system_attributes = attributes_of(entry.message_system_attributes);
         let content = Content {
             attributes: attributes_of(entry.message_attributes),
@@ -109,7 +120,7 @@ impl From<SendMessageBatchRequestEntry> for Outgoing {
             trace_header: system_attributes.get(TRACE_ATTRIBUTE).map(|one| String::from_utf8_lossy(&one.value).into()),
             ..Content::new(entry.message_body)
         };
-        Outgoing { content, delay_s: entry.delay_seconds, system_attributes }
+        Outgoing { content, delay_s: entry.delay_seconds, system_attributes, has_list_values }
     }
 }
 
@@ -130,6 +141,9 @@ impl From<SendMessageRequest> for Outgoing {
 impl Outgoing {
     /// Returns the message to append to `queue`, or the reason why the queue does not accept it.
     pub fn to_new_message(&self, queue: &Queue, lineage: Lineage) -> Result<NewMessage, SqsError> {
+        if self.has_list_values {
+            return Err(SqsError::invalid("StringListValues and BinaryListValues are not supported. Leave them out."));
+        }
         self.content.check(queue)?;
         let is_trace = |(name, one): (&String, &Attribute)| name == TRACE_ATTRIBUTE && one.data_type == "String";
         if !self.system_attributes.iter().all(is_trace) {

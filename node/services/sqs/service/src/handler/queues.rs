@@ -12,16 +12,12 @@ use stator_sqs_model::{
     api::{Operation, SqsError, attributes, check_queue_name, generated::*, permissions, queue_name_of_url, requests},
     state::{Queue, QueueChange, QueueRefusal, Queues},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// The most attempts of a change that conflicts with others.
 const CHANGE_ATTEMPTS_MAX: usize = 16;
 /// The most queues in one page of a list.
 const PAGE_MAX: u64 = 1_000;
-
-fn tag_keys(tags: &BTreeMap<String, String>) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
 
 /// Applies a change. Returns `false` if another change of the queue came first.
 async fn change(request: &Request<'_>, change: QueueChange) -> Result<bool, SqsError> {
@@ -81,7 +77,7 @@ pub(super) async fn create_queue(
     let (name, given, tags) = (input.queue_name, input.attributes.unwrap_or_default(), input.tags.unwrap_or_default());
     check_queue_name(&name)?;
     requests::check_tags(&tags)?;
-    let (owner, keys) = (request.call.gateway.owner()?, tag_keys(&tags));
+    let (owner, keys) = (request.call.gateway.owner()?, Keys::tagging(&tags));
     for _ in 0..CHANGE_ATTEMPTS_MAX {
         let catalog = request.call.refresh().await?;
         let existing = catalog.section::<Queues>().get(&name).map(Arc::as_ref);
@@ -180,7 +176,7 @@ pub(super) async fn tag(request: &Request<'_>, input: TagQueueRequest) -> Result
         queue.tags.extend(input.tags.clone());
         requests::check_tags(&queue.tags)
     };
-    update(request, &input.queue_url, &tag_keys(&input.tags), add).await
+    update(request, &input.queue_url, &Keys::tagging(&input.tags), add).await
 }
 
 pub(super) async fn untag(request: &Request<'_>, input: UntagQueueRequest) -> Result<(), SqsError> {
@@ -188,7 +184,7 @@ pub(super) async fn untag(request: &Request<'_>, input: UntagQueueRequest) -> Re
         queue.tags.retain(|key, _| !input.tag_keys.contains(key));
         Ok(())
     };
-    update(request, &input.queue_url, &Keys::default().with("aws:TagKeys", &input.tag_keys), remove).await
+    update(request, &input.queue_url, &Keys::untagging(&input.tag_keys), remove).await
 }
 
 pub(super) async fn list_tags(

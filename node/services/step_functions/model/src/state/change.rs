@@ -1,10 +1,15 @@
 //! The changes of state machines and activities.
 
 use crate::state::{
-    Activity, Configuration, DefinitionText, Logging, Machine, Revision, SECTION_BYTES_MAX, TAGS_MAX, Tags, Workflows,
+    Activity, Configuration, DefinitionText, Logging, Machine, Revision, SECTION_BYTES_MAX, Tags, Workflows,
+    backup::WorkflowResources,
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, CatalogRefusal, Change, Outcome, Stamp, section::Section};
+use stator_aws::tags::TAGS_MAX;
+use stator_catalog::{
+    Catalog, CatalogRefusal, Change, Outcome, Stamp,
+    section::{Backup, Section},
+};
 use std::sync::Arc;
 
 /// The name of a resource that has tags.
@@ -132,8 +137,7 @@ impl Workflows {
             WorkflowChange::Delete(ResourceName::Activity(name)) => drop(self.activities.remove(&name)),
             WorkflowChange::Tag { resource, set, remove } => {
                 let tags = self.tags_mut(resource)?;
-                tags.retain(|key, _| !remove.contains(key));
-                tags.extend(set);
+                stator_aws::tags::apply(tags, set, &remove);
                 check_tags(tags)?;
             }
             WorkflowChange::RestoreMachine(machine) => drop(self.add_machine(Arc::unwrap_or_clone(machine), now_ms)),
@@ -214,6 +218,7 @@ fn check_tags(tags: &Tags) -> Result<(), WorkflowRefusal> {
 
 impl Section for Workflows {
     const NUMBER: u8 = 150;
+    const BACKUP: Backup = Backup::of::<WorkflowResources>();
     type Change = WorkflowChange;
     type Outcome = WorkflowOutcome;
     type Refusal = WorkflowRefusal;

@@ -1,4 +1,5 @@
 use super::*;
+use stator_aws::tags::TAGS_MAX;
 use stator_catalog::{Catalog, Stamp, section::Section, testing::check_snapshot};
 
 fn create(name: &str, definition: &str, role_arn: &str) -> WorkflowChange {

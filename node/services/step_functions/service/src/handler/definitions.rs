@@ -2,16 +2,23 @@
 
 use super::{
     Answer,
-    request::{Request, action, payload},
+    request::{IamResource, Request, action, payload},
 };
 use crate::{executions::TestRequest, tasks};
 use stator_aws::{ErrorResponse, memory};
 use stator_environment::Holder;
-use stator_gateway::{ANY_RESOURCE, RequestMemory};
+use stator_gateway::{ANY_RESOURCE, Action, RequestMemory};
 use stator_step_functions_model::{
-    api::{arns::check_role, generated::*, invalid, machines::is_express, page_size},
-    language::{Definition, Diagnostic, InspectionLevel, MachineType, StateTest, TaskDefinition},
+    api::{
+        arns::{Named, activity_name, check_role},
+        generated::*,
+        invalid,
+        machines::is_express,
+        page_size,
+    },
+    language::{Definition, Diagnostic, InspectionLevel, MachineType, Resource, StateTest, TaskDefinition},
 };
+use std::collections::BTreeSet;
 
 /// The most diagnostics in the message of an `InvalidDefinition` error.
 const QUOTED_DIAGNOSTICS_MAX: usize = 10;
@@ -30,29 +37,41 @@ fn invalid_definition(diagnostics: &[Diagnostic]) -> ErrorResponse {
 }
 
 /// Returns the errors of a definition.
+/// Returns the errors of a definition, and the ARNs of its activities.
 async fn diagnose(
     request: &Request<'_>,
     text: &str,
     is_express: bool,
     memory: &mut RequestMemory<'_>,
-) -> Answer<Vec<Diagnostic>> {
+) -> Answer<(Vec<Diagnostic>, BTreeSet<String>)> {
     memory.reserve(memory::of_json(text.as_bytes())).await?;
     let (text, kind) = (text.to_owned(), if is_express { MachineType::Express } else { MachineType::Standard });
     let parse = move || match Definition::parse(&text, kind) {
-        Ok(definition) => definition.tasks().filter_map(check_task).take(DIAGNOSTICS_MAX).collect(),
-        Err(diagnostics) => diagnostics,
+        Ok(definition) => {
+            let activity = |task: TaskDefinition<'_>| {
+                if let Resource::Activity(arn) = task.resource { Some(arn.clone()) } else { None }
+            };
+            let diagnostics = definition.tasks().filter_map(check_task).take(DIAGNOSTICS_MAX).collect();
+            (diagnostics, definition.tasks().filter_map(activity).collect())
+        }
+        Err(diagnostics) => (diagnostics, BTreeSet::new()),
     };
     Ok(request.executions.offload(Holder::of("definitions"), request.deadline(), parse).await?)
 }
 
-/// Fails with `InvalidDefinition` if the definition has an error, or uses a feature that Stator lacks.
+/// Fails with `InvalidDefinition` if the definition has an error, or uses a feature that Stator lacks. Fails with
+/// `AccessDenied` if it has an activity whose tasks the caller is denied, because no role is checked for those.
 pub(super) async fn check_definition(
     request: &Request<'_>,
     text: &str,
     is_express: bool,
     memory: &mut RequestMemory<'_>,
 ) -> Answer<()> {
-    let diagnostics = diagnose(request, text, is_express, memory).await?;
+    let (diagnostics, activities) = diagnose(request, text, is_express, memory).await?;
+    for name in activities.iter().filter_map(|arn| activity_name(&request.owner, arn).ok()) {
+        let action = Action { service: "states", name: "GetActivityTask" };
+        request.call.check_not_denied(action, &IamResource(Named::Activity(name)), &())?;
+    }
     if diagnostics.is_empty() { Ok(()) } else { Err(invalid_definition(&diagnostics)) }
 }
 
@@ -63,7 +82,7 @@ pub(super) async fn validate(
     memory: &mut RequestMemory<'_>,
 ) -> Answer<ValidateStateMachineDefinitionOutput> {
     request.authorize(&ANY_RESOURCE, &()).await?;
-    let all = diagnose(request, &input.definition, is_express(input.r#type.as_deref()), memory).await?;
+    let (all, _) = diagnose(request, &input.definition, is_express(input.r#type.as_deref()), memory).await?;
     let (result, count_max) = (if all.is_empty() { "OK" } else { "FAIL" }, page_size(input.max_results));
     let to_wire = |diagnostic: Diagnostic| ValidateStateMachineDefinitionDiagnostic {
         code: diagnostic.code.to_owned(),

@@ -15,10 +15,6 @@ use stator_step_functions_model::{
     state::{ResourceName, Tags, WorkflowChange, WorkflowRefusal, Workflows},
 };
 
-fn request_tags(tags: &Tags) -> Keys {
-    Keys::default().with_request_tags(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-}
-
 /// Authorizes the creation of a resource, which also needs TagResource if it has tags. Returns the validated tags.
 pub(super) async fn authorize_creation(
     request: &Request<'_>,
@@ -26,7 +22,7 @@ pub(super) async fn authorize_creation(
     tags: Option<Vec<Tag>>,
 ) -> Answer<Tags> {
     let tags = tags_of(&tags.unwrap_or_default())?;
-    let (resource, keys) = (IamResource(named), request_tags(&tags));
+    let (resource, keys) = (IamResource(named), Keys::tagging(&tags));
     request.authorize(&resource, &keys).await?;
     if !tags.is_empty() {
         request.call.authorize_with(action(Operation::TagResource.name()), &resource, &keys)?;
@@ -49,13 +45,13 @@ async fn tagged(request: &Request<'_>, arn: &str, keys: &Keys) -> Answer<(Resour
 
 pub(super) async fn tag(request: &Request<'_>, input: TagResourceInput) -> Answer<TagResourceOutput> {
     let set = tags_of(&input.tags)?;
-    let (resource, _) = tagged(request, &input.resource_arn, &request_tags(&set)).await?;
+    let (resource, _) = tagged(request, &input.resource_arn, &Keys::tagging(&set)).await?;
     request.change(WorkflowChange::Tag { resource, set, remove: Vec::new() }).await?;
     Ok(TagResourceOutput {})
 }
 
 pub(super) async fn untag(request: &Request<'_>, input: UntagResourceInput) -> Answer<UntagResourceOutput> {
-    let keys = Keys::default().with("aws:TagKeys", &input.tag_keys);
+    let keys = Keys::untagging(&input.tag_keys);
     let (resource, tags) = tagged(request, &input.resource_arn, &keys).await?;
     // The request's list has no limit, so it must not reach the catalog's log.
     let remove = tags.into_keys().filter(|key| input.tag_keys.contains(key)).collect();

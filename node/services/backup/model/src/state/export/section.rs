@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, JobId, Outcome, Stamp,
     archive::ChainId,
-    section::{Event, Section},
+    section::{Backup, Event, Section},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -94,6 +94,7 @@ stator_format::first_version!(1, Exports => "catalog's exports");
 
 impl Section for Exports {
     const NUMBER: u8 = 106;
+    const BACKUP: Backup = Backup::Excluded("a job belongs to the cluster that runs it");
     type Change = ExportChange;
     type Outcome = Arc<Export>;
     type Refusal = ExportRefusal;

@@ -5,7 +5,7 @@ use crate::state::{BackupCatalog, JOB_ABORTED};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, IndexStatus, JobId, Outcome, Stamp, TableStatus,
-    section::{Event, Section, Unused},
+    section::{Backup, Event, Section, Unused},
 };
 
 /// Maximum number of concurrent bulk operations per performance tier (DynamoDB's quota).
@@ -94,6 +94,7 @@ stator_format::first_version!(1, BulkOperations => "catalog's bulk operations");
 
 impl Section for BulkOperations {
     const NUMBER: u8 = 108;
+    const BACKUP: Backup = Backup::Excluded("a job belongs to the cluster that runs it");
     type Change = BulkChange;
     type Outcome = Unused;
     type Refusal = Unused;

@@ -20,6 +20,7 @@ pub(super) fn create(input: CreateClusterRequest, view: &View<'_>) -> PlanResult
         return Err(DaxFault::Specific(errors::INSUFFICIENT_CLUSTER_CAPACITY, text.to_owned()));
     }
     check_encryption(input.cluster_endpoint_encryption_type.as_deref(), view.is_secure)?;
+    check_supported(input.security_group_ids.as_deref(), input.notification_topic_arn.as_deref())?;
     let group = |name: Option<String>, kind: DaxKind| name.unwrap_or_else(|| kind.built_in().to_owned());
     let resource = DaxResource::Cluster(Box::new(DaxCluster {
         replication_factor: input.replication_factor as usize,
@@ -54,7 +55,19 @@ fn check_encryption(requested: Option<&str>, is_secure: bool) -> Result<(), DaxF
     Err(DaxFault::Specific(errors::INVALID_PARAMETER_COMBINATION, text.to_owned()))
 }
 
+/// Accepts empty values, with which clients remove these settings.
+fn check_supported(security_groups: Option<&[String]>, topic_arn: Option<&str>) -> Result<(), DaxFault> {
+    if security_groups.is_some_and(|groups| !groups.is_empty()) {
+        return Err(DaxFault::invalid("SecurityGroupIds is not supported. Protect the nodes' port with a firewall"));
+    }
+    if topic_arn.is_some_and(|arn| !arn.is_empty()) {
+        return Err(DaxFault::invalid("NotificationTopicArn is not supported. Use DescribeEvents"));
+    }
+    Ok(())
+}
+
 pub(super) fn update(input: UpdateClusterRequest) -> PlanResult {
+    check_supported(input.security_group_ids.as_deref(), input.notification_topic_arn.as_deref())?;
     let update = DaxClusterUpdate {
         replication_factor: None,
         parameter_group: input.parameter_group_name,

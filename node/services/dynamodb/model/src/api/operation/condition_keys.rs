@@ -25,6 +25,9 @@ use stator_item::{Item, Value};
 use stator_policy::{Context, EVERY_VALUE};
 use std::{borrow::Cow, collections::BTreeSet, slice};
 
+/// The IAM actions that read the items of a table.
+pub const READ_ACTIONS: [&str; 5] = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
+
 pub(super) const ALL_ATTRIBUTES: &str = "ALL_ATTRIBUTES";
 pub(super) const ALL_PROJECTED_ATTRIBUTES: &str = "ALL_PROJECTED_ATTRIBUTES";
 pub(super) const COUNT: &str = "COUNT";

@@ -125,7 +125,10 @@ fn limits(request: &Request<'_>) -> impl Iterator<Item = &'static str> {
     let belongs_to_table = request.resource.contains(":table/") && table_and_policy_holder(request.resource).is_none();
     let limits = [
         (request.caller.role_session().is_some(), "session policies and session tags are not included."),
-        (service == "lambda", "the resource policy and the tags of a Lambda resource are not included."),
+        (
+            service == "lambda" && !request.resource.contains(":function:"),
+            "the resource policy and the tags of a Lambda resource are not included.",
+        ),
         (belongs_to_table, "a Deny of this action on the table itself also applies. Explain the table too."),
     ];
     limits.into_iter().filter_map(|(applies, text)| applies.then_some(text))

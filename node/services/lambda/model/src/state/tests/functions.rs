@@ -7,6 +7,7 @@ mod provisioned;
 mod urls;
 
 use super::*;
+use stator_aws::tags::TAGS_MAX;
 
 fn configuration() -> FunctionConfiguration {
     FunctionConfiguration {
@@ -150,7 +151,7 @@ fn function_storage_concurrency_tag_and_policy_limits_are_enforced() {
     assert!(matches!(function_refusal(&mut catalog, reserve("g", 101)), FunctionRefusal::Invalid(_)));
     done(&mut catalog, reserve("g", 100));
     done(&mut catalog, reserve("f", 1));
-    let tags = (0..=FUNCTION_TAGS_MAX).map(|number| (number.to_string(), String::new())).collect();
+    let tags = (0..=TAGS_MAX).map(|number| (number.to_string(), String::new())).collect();
     let kind = FunctionChangeKind::ChangeTags { set: tags, remove: Vec::new() };
     assert!(matches!(function_refusal(&mut catalog, change("f", 3, kind)), FunctionRefusal::Invalid(_)));
     let statement = |id: &str, bytes| FunctionChangeKind::AddPermission {

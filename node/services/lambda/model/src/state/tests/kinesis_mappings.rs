@@ -25,22 +25,10 @@ fn create_stream(catalog: &mut Catalog, id: u64) {
     Streams::apply(StreamChange::Create(new), catalog, &AT).unwrap();
 }
 
-fn mapping(id: u128, stream: u64) -> Box<KinesisMapping> {
-    Box::new(KinesisMapping {
-        id: MappingId(id),
-        source_arn: "arn:aws:kinesis:r:0:stream/s".to_owned(),
-        stream: StreamId(stream),
-        start: KinesisStart::Latest(Arc::new([(0, 9)].into())),
-        settings: MappingSettings::new("f".to_owned()),
-        enabled: true,
-        modified_ms: 0,
-        result: ProcessingResult::NoRecords,
-        tags: BTreeMap::new(),
-    })
-}
-
 fn create(catalog: &mut Catalog, id: u128, stream: u64) -> Option<CatalogRefusal> {
-    KinesisMappings::apply(KinesisMappingChange::Create(mapping(id, stream)), catalog, &AT).err()
+    let start = KinesisStart::Latest(Arc::new([(0, 9)].into()));
+    let source = EventSource::kinesis("arn:aws:kinesis:r:0:stream/s".to_owned(), StreamId(stream), start);
+    Mappings::apply(MappingChange::create(MappingId(id), source, MappingSettings::new("f".into())), catalog, &AT).err()
 }
 
 #[test]
@@ -54,7 +42,7 @@ fn stream_that_is_created_again_needs_a_new_mapping() {
     }
     create_stream(&mut catalog, 2);
     assert_eq!((create(&mut catalog, 2, 1), create(&mut catalog, 2, 2)), (Some(CatalogRefusal::NoSuchStream), None));
-    let sources = catalog.kinesis_mappings().iter().map(|one| one.source(&catalog).is_some());
+    let sources = catalog.kinesis_mappings().iter().map(|one| one.source.find(&catalog).is_some());
     assert_eq!(sources.collect::<Vec<_>>(), [false, true]);
 }
 
@@ -62,7 +50,26 @@ fn stream_that_is_created_again_needs_a_new_mapping() {
 fn cloned_mapping_is_disabled_and_reads_its_empty_stream_from_the_beginning() {
     let mut catalog = catalog_with_stream(1);
     assert_eq!(create(&mut catalog, 1, 1), None);
-    KinesisMappings::on_event(&mut catalog, Event::Cloned(&AT));
+    Mappings::on_event(&mut catalog, Event::Cloned(&AT));
     let mapping = catalog.kinesis_mappings().get(MappingId(1)).unwrap();
-    assert_eq!((mapping.enabled, mapping.start.name(), mapping.start.first_number(0)), (false, "LATEST", 0));
+    assert_eq!(
+        (mapping.enabled, mapping.source.start.name(), mapping.source.start.first_number(0)),
+        (false, "LATEST", 0)
+    );
+}
+
+#[test]
+fn changes_of_a_mapping_without_partitions_complete_at_once_and_a_stale_update_is_refused() {
+    let (mut catalog, id) = (catalog_with_stream(1), MappingId(1));
+    assert_eq!(create(&mut catalog, 1, 1), None);
+    let before = catalog.mappings().get(id).unwrap().clone();
+    let settings = MappingSettings { batch_size: 5, ..before.settings.clone() };
+    let expected = Some(Box::new(before.settings.clone()));
+    let update = MappingChange::Update { id, expected, settings, enabled: Some(false) };
+    let mut apply =
+        |change| Mappings::apply(change, &mut catalog, &AT).map(|outcome| outcome.get::<Mappings>().unwrap().state);
+    assert_eq!((before.state, apply(update.clone())), (MappingState::Enabled, Ok(MappingState::Disabled)));
+    assert_eq!(apply(update), Err(CatalogRefusal::MappingBusy(id)));
+    assert_eq!(apply(MappingChange::Delete { id }), Ok(MappingState::Deleting));
+    assert!(catalog.mappings().get(id).is_none());
 }

@@ -12,9 +12,7 @@ fn mapping_change(change: MappingChange) -> Change {
 fn create_mapping(table: &TableDescription, id: MappingId, function: &str, enabled: bool) -> Change {
     mapping_change(MappingChange::Create {
         id,
-        table: table.id,
-        stream: table.streams[0].label,
-        starting: StartingPosition::Latest,
+        source: EventSource::table(table.id, table.streams[0].label, StartingPosition::Latest),
         settings: MappingSettings::new(function.to_owned()),
         enabled,
         tags: BTreeMap::new(),
@@ -40,7 +38,7 @@ fn mapping_ready(catalog: &mut Catalog) {
 
 fn enable(enabled: bool) -> Change {
     let settings = MappingSettings::new(FUNCTION.to_owned());
-    mapping_change(MappingChange::Update { id: ID, settings, enabled: Some(enabled) })
+    mapping_change(MappingChange::Update { id: ID, expected: None, settings, enabled: Some(enabled) })
 }
 
 #[test]
@@ -82,7 +80,7 @@ fn second_mapping_for_the_same_stream_and_function_is_rejected() {
     mapping_ready(&mut catalog);
     assert_eq!(state(&catalog), Some(MappingState::Disabled));
     let settings = MappingSettings::new("another".to_owned());
-    let duplicate = mapping_change(MappingChange::Update { id: ID, settings, enabled: None });
+    let duplicate = mapping_change(MappingChange::Update { id: ID, expected: None, settings, enabled: None });
     assert_eq!(refused(&mut catalog, duplicate), CatalogRefusal::MappingExists(MappingId(8)));
 }
 
@@ -150,10 +148,7 @@ fn event_source_mapping_version_increases_with_each_change_except_a_new_processi
     let settings = MappingSettings::new(FUNCTION.to_owned());
     let mut expected = Mapping {
         id: ID,
-        table: table.id,
-        table_name: "t".into(),
-        stream,
-        starting,
+        source: EventSource::Table(TableSource { table: table.id, table_name: "t".into(), stream, starting }.into()),
         settings: settings.clone(),
         state: MappingState::Creating,
         enabled: false,
@@ -162,9 +157,16 @@ fn event_source_mapping_version_increases_with_each_change_except_a_new_processi
         result: ProcessingResult::NoRecords,
         tags: tags.clone(),
     };
-    let create = MappingChange::Create { id: ID, table: table.id, stream, starting, settings, enabled: false, tags };
+    let create = MappingChange::Create {
+        id: ID,
+        source: EventSource::table(table.id, stream, starting),
+        settings,
+        enabled: false,
+        tags,
+    };
     let sized = |batch_size| MappingSettings { batch_size, ..MappingSettings::new(FUNCTION.to_owned()) };
-    let update = |batch_size, enabled| MappingChange::Update { id: ID, settings: sized(batch_size), enabled };
+    let update =
+        |batch_size, enabled| MappingChange::Update { id: ID, expected: None, settings: sized(batch_size), enabled };
     let ready = |version| MappingChange::Ready { id: ID, version };
     for (change, state, enabled, batch_size) in [
         (create, MappingState::Creating, false, 100),
@@ -212,7 +214,10 @@ fn event_source_mapping_delivers_records_only_while_enabling_enabled_or_updating
 
 /// Adds `count` copies of the mapping [`ID`] for the given table and stream.
 fn add_copies(catalog: &mut Catalog, count: usize, table: TableId, stream: StreamLabel) {
-    let sample = Mapping { table, stream, ..Mapping::clone(&catalog.mappings().0[&ID]) };
+    let sample = Mapping {
+        source: EventSource::table(table, stream, StartingPosition::Latest),
+        ..Mapping::clone(&catalog.mappings().0[&ID])
+    };
     for _ in 0..count {
         let id = MappingId(1_000 + catalog.mappings().0.len() as u128);
         catalog.section_mut::<Mappings>().0.insert(id, Mapping { id, ..sample.clone() }.into());
@@ -276,7 +281,13 @@ fn resetting_cluster_identity_disables_event_source_mappings_and_deletes_queued_
     for number in [1, 2] {
         let (id, starting, tags) = (MappingId(number), StartingPosition::Latest, BTreeMap::new());
         let settings = MappingSettings::new(format!("f{number}"));
-        let create = MappingChange::Create { id, table, stream, starting, settings, enabled: true, tags };
+        let create = MappingChange::Create {
+            id,
+            source: EventSource::table(table, stream, starting),
+            settings,
+            enabled: true,
+            tags,
+        };
         done(&mut catalog, create.into());
     }
     done(&mut catalog, mapping_change(MappingChange::Ready { id: MappingId(1), version: 1 }));

@@ -89,7 +89,7 @@ impl EntityHandler for Handler {
     fn definition(&self, catalog: &Catalog, id: EntityId) -> Option<Definition> {
         // The left shift also drops the entity's kind.
         let mapping = catalog.kinesis_mappings().first_from(MappingId(id.id >> u32::BITS << DROPPED_BITS))?;
-        let stream = mapping.source(catalog)?;
+        let stream = mapping.source.find(catalog)?;
         let is_defined = entity(mapping.id, stream, stream.shard(id.id as u32)?) == id;
         is_defined.then(|| Definition { name: stream.name.clone(), settings: SETTINGS })
     }

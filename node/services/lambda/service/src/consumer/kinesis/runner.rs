@@ -14,7 +14,7 @@ use stator_jobs::{Consumer, change_catalog};
 use stator_kinesis_model::state::Stream;
 use stator_lambda_model::{
     api::FunctionReference,
-    state::{FunctionId, KinesisMapping, KinesisMappingChange, LambdaCatalog, MappingSettings, ProcessingResult},
+    state::{FunctionId, KinesisMapping, LambdaCatalog, MappingChange, MappingSettings, ProcessingResult},
     trigger::{Filter, kinesis::Source},
 };
 use stator_replica::Replica;
@@ -68,10 +68,10 @@ impl Runner {
     }
 
     /// Returns the mapping and its stream from this node's catalog, if both exist.
-    pub fn source(&self) -> Option<(Arc<KinesisMapping>, Arc<Stream>)> {
+    pub fn source(&self) -> Option<(KinesisMapping, Arc<Stream>)> {
         let catalog = self.node().catalog();
         let mapping = catalog.kinesis_mappings().get(self.id)?;
-        Some((mapping.clone(), mapping.source(&catalog)?.clone()))
+        Some((mapping.clone(), mapping.source.find(&catalog)?.clone()))
     }
 
     /// Keeps a session running for each unfinished shard of the partition. Never returns.
@@ -155,7 +155,7 @@ impl Runner {
     /// Returns `None` if the mapping is disabled or has no stream, and its result with the reason if it is blocked.
     fn decide(&self, catalog: &Catalog) -> Result<Option<Config>, (ProcessingResult, String)> {
         let mapping = catalog.kinesis_mappings().get(self.id).filter(|mapping| mapping.enabled);
-        let Some((mapping, stream)) = mapping.and_then(|one| Some((one, one.source(catalog)?))) else {
+        let Some((mapping, stream)) = mapping.as_ref().and_then(|one| Some((one, one.source.find(catalog)?))) else {
             return Ok(None);
         };
         let (settings, problem) = (&mapping.settings, |reason: String| (ProcessingResult::Problem, reason));
@@ -167,13 +167,13 @@ impl Runner {
         let (function, role_arn) = found.ok_or_else(|| problem("the function does not exist".to_owned()))?;
         if self.shared.triggers.policies_are_enforced {
             let now_ms = self.node().environment().clock.wall_ms();
-            let authorize = |role: &RoleSession<'_>| role.authorize_kinesis(stream, &mapping.source_arn);
+            let authorize = |role: &RoleSession<'_>| role.authorize_kinesis(stream, &mapping.source.arn);
             RoleSession::for_each(catalog, &settings.function, now_ms, authorize)
                 .map_err(|denial| (ProcessingResult::Denied, denial))?;
         }
         let filter = Filter::parse(settings.filters.iter().map(String::as_str));
         let filter = filter.map_err(|error| problem(error.to_string()))?;
-        let source = Source { arn: mapping.source_arn.clone(), role_arn, filter };
+        let source = Source { arn: mapping.source.arn.clone(), role_arn, filter };
         Ok(Some(Config { settings: Arc::new(settings.clone()), source, function, retention_ms: stream.retention_ms() }))
     }
 
@@ -192,7 +192,7 @@ impl Runner {
             state.unsaved = None;
             return;
         };
-        let (node, change) = (self.node().clone(), KinesisMappingChange::Result(self.id, result).into());
+        let (node, change) = (self.node().clone(), MappingChange::Result { id: self.id, result }.into());
         self.shared.results.spawn(&*self.node().environment().tasks, "mapping result", self.id, async move {
             if let Err(refusal) = change_catalog(&node, change).await {
                 tracing::debug!(%refusal, "cannot record the result of an event source mapping; will retry");

@@ -109,17 +109,18 @@ pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Res
         (version, Some(saved)) if saved.function == config.function => (version, saved.progress),
         (version, Some(saved)) => (version, TriggerPosition { retries: Vec::new(), ..saved.progress }),
         (_, None) if !wait_for_parents(runner, &config, shard).await? => return Ok(false),
-        (version, None) => {
-            (version, TriggerPosition::at(None, SequenceNumber(mapping.start.first_number(index).saturating_sub(1))))
-        }
+        (version, None) => (
+            version,
+            TriggerPosition::at(None, SequenceNumber(mapping.source.start.first_number(index).saturating_sub(1))),
+        ),
     };
     if !shard.is_open() {
         // A former leader's delayed save could finish the shard, and so start its children during this session's calls.
         position::fence(&triggers.messages, entity, state_version).await?;
         state_version += 1;
     }
-    let (from, from_ms) = (progress.done.0.saturating_add(1), mapping.start.timestamp_ms().unwrap_or(0));
-    let (source_arn, retention_ms) = (mapping.source_arn.as_str().into(), config.retention_ms);
+    let (from, from_ms) = (progress.done.0.saturating_add(1), mapping.source.start.timestamp_ms().unwrap_or(0));
+    let (source_arn, retention_ms) = (mapping.source.arn.as_str().into(), config.retention_ms);
     let shard = stator_lambda_model::trigger::Shard::Kinesis { index, source_arn, retention_ms };
     // A session can run for months, and must not keep an old copy of the stream's shards.
     drop((mapping, stream));

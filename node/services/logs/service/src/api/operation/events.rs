@@ -128,8 +128,8 @@ impl StreamPage {
     }
 }
 
-/// A validated FilterLogEvents request. `interleaved` and `startFromHead` are ignored, because events are always
-/// returned oldest first. `unmask` is ignored, because log data is never masked.
+/// A validated FilterLogEvents request. `interleaved` is ignored, because events are always returned oldest first.
+/// `unmask` is ignored, because log data is never masked.
 #[derive(Clone, PartialEq, Debug)]
 pub struct FilterLogEvents {
     /// The name of the log group.
@@ -150,6 +150,9 @@ impl FilterLogEvents {
     /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<FilterLogEvents, LogsError> {
         let input = FilterLogEventsRequest::parse(body)?;
+        if input.start_from_head == Some(false) {
+            return Err(LogsError::invalid("startFromHead must be true, because the oldest events always come first."));
+        }
         let (names, prefix) = (input.log_stream_names, input.log_stream_name_prefix);
         if names.is_some() && prefix.is_some() {
             return Err(LogsError::invalid(

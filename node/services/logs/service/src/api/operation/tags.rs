@@ -4,11 +4,8 @@
 use crate::api::{error_table::LogsError, generated::Operation, names};
 use stator_aws::{
     arn::{Arn, Owner},
-    tags::{self, TagChange, Tags},
+    tags::{self, TAGS_MAX, TagChange, Tags},
 };
-
-/// Maximum number of tags of a log group.
-const TAGS_MAX: usize = 50;
 
 /// Returns the name of the log group in a `resourceArn`. As at AWS, the ARN must not end with `:*`.
 pub fn tagged_group<'a>(resource_arn: &'a str, owner: &Owner) -> Result<&'a str, LogsError> {

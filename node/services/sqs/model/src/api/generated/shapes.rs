@@ -82,6 +82,8 @@ pub static LIST_QUEUES_REQUEST: Structure = Structure { name: "ListQueuesRequest
 pub static MESSAGE_ATTRIBUTE_VALUE: Structure = Structure { name: "MessageAttributeValue", members: &[
     Member::optional("StringValue", &Shape::TEXT),
     Member::optional("BinaryValue", &Shape::Binary),
+    Member::optional("StringListValues", &STRING_LIST),
+    Member::optional("BinaryListValues", &BINARY_LIST),
     Member::required("DataType", &Shape::TEXT),
 ] };
 pub static PURGE_QUEUE_REQUEST: Structure = Structure { name: "PurgeQueueRequest", members: &[
@@ -147,6 +149,7 @@ pub static UNTAG_QUEUE_REQUEST: Structure = Structure { name: "UntagQueueRequest
 pub static AWS_ACCOUNT_ID_LIST: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: usize::MAX };
 pub static ACTION_NAME_LIST: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: usize::MAX };
 pub static ATTRIBUTE_NAME_LIST: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: usize::MAX };
+pub static BINARY_LIST: Shape = Shape::List { of: &Shape::Binary, min: 0, max: usize::MAX };
 pub static BOXED_INTEGER: Shape = Shape::Integer { min: None, max: None };
 pub static CHANGE_MESSAGE_VISIBILITY_BATCH_REQUEST_ENTRY_LIST: Shape = Shape::List {
     of: &Shape::Structure(&CHANGE_MESSAGE_VISIBILITY_BATCH_REQUEST_ENTRY),
@@ -174,5 +177,6 @@ pub static SEND_MESSAGE_BATCH_REQUEST_ENTRY_LIST: Shape = Shape::List {
     of: &Shape::Structure(&SEND_MESSAGE_BATCH_REQUEST_ENTRY),
     min: 0, max: usize::MAX,
 };
+pub static STRING_LIST: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: usize::MAX };
 pub static TAG_KEY_LIST: Shape = Shape::List { of: &Shape::TEXT, min: 0, max: usize::MAX };
 pub static TAG_MAP: Shape = Shape::Map { keys: &Shape::TEXT, of: &Shape::TEXT, min: 0, max: usize::MAX };

@@ -112,8 +112,10 @@ stator_aws::structures! {
         receipt_handle: Option<String> = "ReceiptHandle",
     }
     MessageAttributeValue(read, write) {
+        binary_list_values: Option<Vec<Blob>> = "BinaryListValues",
         binary_value: Option<Blob> = "BinaryValue",
         data_type: String = "DataType",
+        string_list_values: Option<Vec<String>> = "StringListValues",
         string_value: Option<String> = "StringValue",
     }
     PurgeQueueRequest(read) { queue_url: String = "QueueUrl", }

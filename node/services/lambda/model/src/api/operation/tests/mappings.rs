@@ -33,7 +33,9 @@ fn change(catalog: &Catalog, body: &str) -> Result<MappingChange, LambdaError> {
 fn add_mapping(catalog: &mut Catalog, body: &str) -> Value {
     let change = change(catalog, body).expect("the request should be valid");
     match catalog.step(Change::from(change), &Stamp { now_ms: 2_000 }) {
-        Ok(outcome @ Outcome::Section(_)) => to_value(describe_mapping(outcome.get::<Mappings>().unwrap(), &owner())),
+        Ok(outcome @ Outcome::Section(_)) => {
+            to_value(describe_mapping(outcome.get::<Mappings>().unwrap(), catalog, &owner()))
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -66,7 +68,10 @@ fn new_mapping_is_described_with_all_default_settings() {
 
     let get = format!("GET /2015-03-31/event-source-mappings/{uuid}");
     let id = parse_request(&get, "", read_mapping_id).expect("the request should be valid");
-    assert_eq!(catalog.mappings().get(id).map(|mapping| to_value(describe_mapping(mapping, &owner()))), Some(expected));
+    assert_eq!(
+        catalog.mappings().get(id).map(|mapping| to_value(describe_mapping(mapping, &catalog, &owner()))),
+        Some(expected)
+    );
     let list = |query: &str| {
         let head = format!("GET /2015-03-31/event-source-mappings?{query}");
         let input = read_input(&head, "").expect("the request should be valid");

@@ -3,6 +3,7 @@
 
 use super::*;
 use FunctionChangeKind as Kind;
+use stator_aws::tags::TAGS_MAX;
 
 /// Returns a catalog with a function `f` that has versions 1 and 2, and an alias `a` for version 1.
 fn published() -> Catalog {
@@ -30,7 +31,7 @@ fn put_events(qualifier: &str) -> Kind {
 fn new_function_has_the_requested_settings_and_a_never_reused_id() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("other", code(1, 10), false));
-    let (tags, code) = (numbered_tags(0..FUNCTION_TAGS_MAX, "a"), code(1, 10));
+    let (tags, code) = (numbered_tags(0..TAGS_MAX, "a"), code(1, 10));
     let create = |tags| {
         let spec = Box::new(FunctionSpec { name: "f".into(), configuration: configuration(), is_arm: true, tags });
         change("f", 5, Kind::Create { spec, code, publish: false, code_bytes_max: None })

@@ -1,22 +1,27 @@
-//! The state machines and activities of Step Functions in a snapshot. Executions are not backed up.
+//! The state machines and activities in a cluster backup. Executions are not backed up.
 
-use crate::state::events::Step;
+use crate::state::{Activity, Machine, WorkflowChange, Workflows};
 use serde::{Deserialize, Serialize};
-use stator_catalog::Catalog;
-use stator_step_functions_model::state::{Activity, Machine, WorkflowChange, Workflows};
+use stator_catalog::{
+    Catalog,
+    section::{Resources, Step},
+};
 use std::sync::Arc;
 
 /// The state machines and activities of a cluster.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct WorkflowResources {
+pub(super) struct WorkflowResources {
     /// The state machines, with their current definitions.
-    pub machines: Vec<Arc<Machine>>,
+    machines: Vec<Arc<Machine>>,
     /// The activities, without their tasks.
-    pub activities: Vec<Arc<Activity>>,
+    activities: Vec<Arc<Activity>>,
 }
 
-impl WorkflowResources {
-    pub(crate) fn capture(catalog: &Catalog) -> WorkflowResources {
+impl Resources for WorkflowResources {
+    const KEY: &str = "workflows";
+    const KINDS: &str = "state machines or activities";
+
+    fn capture(catalog: &Catalog) -> WorkflowResources {
         let Workflows { machines, activities, .. } = catalog.section::<Workflows>();
         WorkflowResources {
             machines: machines.values().cloned().collect(),
@@ -24,23 +29,22 @@ impl WorkflowResources {
         }
     }
 
-    /// Returns whether there are no state machines and no activities.
-    pub fn is_empty(&self) -> bool {
-        self.machines.is_empty() && self.activities.is_empty()
-    }
-
-    /// Returns how many of the snapshot's state machines and activities, in this order, the catalog has.
-    pub fn restored_counts(&self, catalog: &Catalog) -> (usize, usize) {
+    fn summary(&self, catalog: &Catalog) -> Option<String> {
         let Workflows { machines, activities, .. } = catalog.section::<Workflows>();
         let has_machine = |it: &&Arc<Machine>| machines.get(&it.name).is_some_and(|m| m.created_ms == it.created_ms);
         let has_activity =
             |it: &&Arc<Activity>| activities.get(&it.name).is_some_and(|a| a.created_ms == it.created_ms);
-        (self.machines.iter().filter(has_machine).count(), self.activities.iter().filter(has_activity).count())
+        let machines = self.machines.iter().filter(has_machine).count();
+        let activities = self.activities.iter().filter(has_activity).count();
+        (machines + activities > 0).then(|| {
+            let machines = if machines == 1 { "1 state machine".into() } else { format!("{machines} state machines") };
+            let activities = if activities == 1 { "1 activity".into() } else { format!("{activities} activities") };
+            format!("restored {machines} and {activities}. Backups have no executions")
+        })
     }
 
-    /// Returns a step for each resource that the catalog lacks, so that an interrupted restore can continue. A restore
-    /// keeps the creation time, so a resource with the same name and another time is a client's.
-    pub fn steps(&self, catalog: &Catalog) -> Vec<Step> {
+    /// A restore keeps the creation time, so a resource with the same name and another time is a client's.
+    fn steps(&self, catalog: &Catalog) -> Vec<Step> {
         let (section, mut steps) = (catalog.section::<Workflows>(), Vec::new());
         for activity in &self.activities {
             let known_ms = section.activities.get(&activity.name).map(|known| known.created_ms);
@@ -63,9 +67,8 @@ impl WorkflowResources {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Snapshot, check_empty};
-    use stator_catalog::testing;
-    use stator_step_functions_model::state::{Configuration, DefinitionText, Logging, Tags};
+    use crate::state::{Configuration, DefinitionText, Logging, Tags};
+    use stator_catalog::{section::StoredResources, testing};
 
     /// Returns a cluster in which a state machine and an activity were created at each of the times.
     fn cluster(times_ms: &[u64]) -> Catalog {
@@ -86,16 +89,25 @@ mod tests {
 
     #[test]
     fn restore_adds_each_resource_once_and_reports_those_of_a_client() {
-        let snapshot = Snapshot::decode(&Snapshot::capture(&cluster(&[7])).encode()).expect("the snapshot is readable");
-        let mut catalog = cluster(&[]);
-        for step in snapshot.workflows.steps(&catalog) {
+        let (stored, mut catalog) = (StoredResources::capture(&cluster(&[7])), cluster(&[]));
+        assert_eq!(StoredResources::kinds_in(&catalog), None);
+        for step in stored.steps(&catalog).unwrap() {
             testing::step_at(&mut catalog, step.change.expect("no conflict"), 7).expect("the change is valid");
         }
-        assert_eq!(WorkflowResources::capture(&catalog), snapshot.workflows);
-        assert!(snapshot.workflows.steps(&catalog).is_empty() && check_empty(&catalog).is_err());
-        assert_eq!(snapshot.workflows.restored_counts(&catalog), (1, 1));
-        assert_eq!(snapshot.workflows.restored_counts(&cluster(&[9])), (0, 0));
-        let conflicts = snapshot.workflows.steps(&cluster(&[9]));
+        assert_eq!(StoredResources::capture(&catalog), stored);
+        assert!(stored.steps(&catalog).unwrap().is_empty() && StoredResources::kinds_in(&catalog).is_some());
+        assert_eq!(stored.summary(&catalog), ["restored 1 state machine and 1 activity. Backups have no executions"]);
+        assert!(stored.summary(&cluster(&[9])).is_empty());
+        let conflicts = stored.steps(&cluster(&[9])).unwrap();
         assert_eq!(conflicts.iter().map(|step| step.change.is_none()).collect::<Vec<_>>(), [true, true]);
+    }
+
+    #[test]
+    fn restore_of_unreadable_or_unknown_resources_names_them() {
+        crate::state::register();
+        for key in ["workflows", "unknown"] {
+            let stored: StoredResources = serde_json::from_value(serde_json::json!({ key: 1 })).unwrap();
+            assert_eq!(stored.steps(&cluster(&[])).err(), Some(key));
+        }
     }
 }

@@ -1,0 +1,278 @@
+//! The list of services. `docs/design/services.md` explains how to add one.
+
+use crate::{AllSettings, JobBackends, Workflows, gateway::Backends};
+use prometheus_client::registry::Registry;
+use stator_acm_service::handler::Acm;
+use stator_api_gateway_service::control::ApiGateway;
+use stator_auto_scaling_service::handler::AutoScaling;
+use stator_backup_service::handler::BackupOperations;
+use stator_cluster::Node;
+use stator_dax_service::handler::DaxControl;
+use stator_dynamodb_service::handler::Extension;
+use stator_eventbridge_service::handler::EventBridge;
+use stator_firehose_service::handler::Firehose;
+use stator_gateway::{GatewayDeps, Services};
+use stator_iam_service::handler::IamService;
+use stator_jobs::Jobs;
+use stator_kinesis_service::{destination, handler::Kinesis};
+use stator_kms_service::handler::Kms;
+use stator_lambda_service::handler::Lambda;
+use stator_logs_service::handler::LogsService;
+use stator_messaging::{Messages, Messaging};
+use stator_object_events_service::handler::S3;
+use stator_scheduler_service::handler::Scheduler;
+use stator_sns_service::handler::Sns;
+use stator_sqs_service::handler::Sqs;
+use stator_step_functions_service::{handler::StepFunctions, tasks::GatewayTasks};
+use stator_sts_service::handler::Sts;
+use std::sync::Arc;
+
+/// Everything that a service adds to a node.
+pub(crate) struct ServiceDefinition {
+    /// Registers the service's sections of the catalog. Each [`Section`](stator_catalog::section::Section) names its
+    /// policies and its backup, so IAM and cluster backups know every service that is listed here.
+    pub register_sections: Option<fn()>,
+    pub start_jobs: Option<fn(JobContext<'_>)>,
+    /// Adds the handler of the service's own API.
+    pub add_handler: Option<fn(Services, &HandlerContext<'_>) -> Services>,
+    /// Returns the handler of the service's operations in DynamoDB's API.
+    pub dynamodb_extension: Option<NewExtension>,
+}
+
+type NewExtension = fn(&Backends) -> Box<dyn Extension>;
+
+pub(crate) struct JobContext<'a> {
+    pub node: &'a Arc<Node>,
+    pub settings: &'a AllSettings,
+    pub backends: &'a JobBackends,
+    pub jobs: &'a mut Jobs,
+    pub messaging: &'a mut Messaging,
+    pub registry: &'a mut Registry,
+    /// Receives the parts that the jobs of Step Functions share with its handler.
+    pub workflows: &'a mut Option<Workflows>,
+}
+
+pub(crate) struct HandlerContext<'a> {
+    pub deps: &'a GatewayDeps,
+    pub backends: &'a Backends,
+    pub messages: Messages,
+}
+
+/// A request is offered to the handlers in this order, and to DynamoDB's last.
+pub(crate) const SERVICES: &[ServiceDefinition] = &[
+    DYNAMODB,
+    GLOBAL_TABLES,
+    DAX,
+    AUTO_SCALING,
+    BACKUP,
+    STREAM_ARCHIVE,
+    CLUSTER_BACKUP,
+    LOGS,
+    // S3 must precede the services that go by the path, because its paths start with the names of buckets.
+    OBJECT_EVENTS,
+    LAMBDA,
+    KMS,
+    ACM,
+    CLOUDFRONT,
+    EVENTBRIDGE,
+    // API Gateway must precede Scheduler, which claims all unsigned requests for `/tags`.
+    API_GATEWAY,
+    SCHEDULER,
+    FIREHOSE,
+    SQS,
+    KINESIS,
+    STEP_FUNCTIONS,
+    // SNS must precede STS, which claims all unsigned query requests, because a SubscribeURL is unsigned.
+    SNS,
+    // STS must precede IAM: both claim unsigned query requests, and AssumeRoleWithWebIdentity is unsigned.
+    STS,
+    IAM,
+];
+
+const EMPTY: ServiceDefinition =
+    ServiceDefinition { register_sections: None, start_jobs: None, add_handler: None, dynamodb_extension: None };
+
+/// Its handler is the gateway's default service, which [`build`](crate::gateway::build) creates.
+const DYNAMODB: ServiceDefinition = ServiceDefinition {
+    start_jobs: Some(|on| stator_dynamodb_service::start_jobs(on.jobs, &on.settings.dynamodb, on.registry)),
+    ..EMPTY
+};
+
+const GLOBAL_TABLES: ServiceDefinition = ServiceDefinition {
+    start_jobs: Some(|on| stator_global_tables_service::start_jobs(on.jobs, &on.settings.global_tables, on.registry)),
+    ..EMPTY
+};
+
+const DAX: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_dax_model::state::register),
+    add_handler: Some(|all, on| all.with(Arc::new(DaxControl(on.backends.accelerators.clone())))),
+    ..EMPTY
+};
+
+const AUTO_SCALING: ServiceDefinition = ServiceDefinition {
+    start_jobs: Some(|on| stator_auto_scaling_service::start_jobs(on.jobs, &on.settings.auto_scaling)),
+    add_handler: Some(|all, _| all.with(Arc::new(AutoScaling))),
+    dynamodb_extension: Some(|_| Box::new(AutoScaling)),
+    ..EMPTY
+};
+
+const BACKUP: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_backup_model::state::register),
+    start_jobs: Some(|on| {
+        let JobBackends { archive, network, log, .. } = on.backends;
+        stator_backup_service::start_jobs(on.jobs, archive, network.clone(), log.clone(), on.registry);
+    }),
+    dynamodb_extension: Some(|backends| Box::new(BackupOperations(backends.archive.clone()))),
+    ..EMPTY
+};
+
+const STREAM_ARCHIVE: ServiceDefinition = ServiceDefinition {
+    start_jobs: Some(|on| {
+        let (settings, retention) = (&on.settings.stream_archive, on.settings.dynamodb.stream_retention());
+        stator_stream_archive_service::start_jobs(on.node, &on.backends.archive, settings, retention, on.registry);
+    }),
+    ..EMPTY
+};
+
+const CLUSTER_BACKUP: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_cluster_backup_service::state::register),
+    start_jobs: Some(|on| {
+        if !on.backends.is_simulated {
+            stator_cluster_backup_service::start_jobs(on.node, &on.backends.archive, on.registry);
+        }
+    }),
+    ..EMPTY
+};
+
+const LOGS: ServiceDefinition = ServiceDefinition {
+    add_handler: Some(|all, on| all.with(Arc::new(LogsService(on.backends.logs.clone())))),
+    ..EMPTY
+};
+
+const OBJECT_EVENTS: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_object_events_service::state::register),
+    start_jobs: Some(|on| {
+        let buckets = on.backends.archive.buckets.clone();
+        stator_object_events_service::start_jobs(on.jobs, on.messaging, buckets, on.registry);
+    }),
+    add_handler: Some(|all, on| {
+        let buckets = on.backends.archive.as_ref().map(|archive| archive.buckets.clone());
+        all.with(Arc::new(S3::new(on.messages.clone(), buckets)))
+    }),
+    ..EMPTY
+};
+
+const LAMBDA: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_lambda_model::state::register),
+    start_jobs: Some(|on| {
+        let (invoker, buckets) = (on.backends.invoker.clone(), on.backends.archive.buckets.clone());
+        stator_lambda_service::start_jobs(on.jobs, on.messaging, &on.settings.lambda, invoker, buckets, on.registry);
+    }),
+    add_handler: Some(|all, on| all.with(Arc::new(Lambda(on.backends.functions.clone())))),
+    ..EMPTY
+};
+
+const KMS: ServiceDefinition = ServiceDefinition { add_handler: Some(|all, _| all.with(Arc::new(Kms))), ..EMPTY };
+
+const ACM: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_acm_service::state::register),
+    start_jobs: Some(|on| {
+        if !on.backends.is_simulated {
+            stator_acm_service::start_jobs(on.node, on.backends.acme.clone(), on.registry);
+        }
+    }),
+    add_handler: Some(|all, on| all.with(Arc::new(Acm { has_acme: on.backends.has_acme }))),
+    ..EMPTY
+};
+
+/// The server adds the handler, so that the simulation is built without the JavaScript engine.
+const CLOUDFRONT: ServiceDefinition =
+    ServiceDefinition { register_sections: Some(stator_cloudfront_model::state::register), ..EMPTY };
+
+const EVENTBRIDGE: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_eventbridge_model::state::register),
+    start_jobs: Some(|on| stator_eventbridge_service::start_jobs(on.jobs, on.messaging, on.registry)),
+    add_handler: Some(|all, on| all.with(Arc::new(EventBridge::new(on.messages.clone())))),
+    ..EMPTY
+};
+
+const API_GATEWAY: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_api_gateway_model::state::register),
+    add_handler: Some(|all, on| all.with(Arc::new(ApiGateway::new(on.backends.partition_client.clone())))),
+    ..EMPTY
+};
+
+const SCHEDULER: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_scheduler_service::state::register),
+    start_jobs: Some(|on| stator_scheduler_service::start_jobs(on.jobs, on.messaging, on.registry)),
+    add_handler: Some(|all, on| all.with(Arc::new(Scheduler(on.messages.clone())))),
+    ..EMPTY
+};
+
+const FIREHOSE: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_firehose_service::state::register),
+    start_jobs: Some(|on| {
+        stator_firehose_service::start_jobs(on.jobs, on.messaging, on.backends.archive.buckets.clone(), on.registry);
+    }),
+    add_handler: Some(|all, on| {
+        let buckets = on.backends.archive.as_ref().map(|archive| archive.buckets.clone());
+        all.with(Arc::new(Firehose { messages: on.messages.clone(), buckets }))
+    }),
+    ..EMPTY
+};
+
+const SQS: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_sqs_model::state::register),
+    start_jobs: Some(|on| stator_sqs_service::start_jobs(on.messaging, on.registry)),
+    add_handler: Some(|all, on| {
+        all.with(Arc::new(Sqs::new(on.messages.clone(), on.backends.sqs.clone(), &mut on.deps.probes.registry.lock())))
+    }),
+    ..EMPTY
+};
+
+const KINESIS: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_kinesis_model::state::register),
+    start_jobs: Some(|on| {
+        stator_kinesis_service::shards::start_jobs(on.jobs, on.messaging, on.registry);
+        let backlog_bytes_max = destination::backlog_bytes_max(on.settings.messaging.quota_bytes);
+        destination::start_jobs(on.jobs, &on.messaging.messages, backlog_bytes_max, on.registry);
+    }),
+    add_handler: Some(|all, on| {
+        let (replies_bytes_max, shutdown) = (on.deps.settings.replies_bytes_max, on.backends.sqs.shutdown.clone());
+        let registry = &mut on.deps.probes.registry.lock();
+        all.with(Arc::new(Kinesis::new(on.messages.clone(), replies_bytes_max, shutdown, registry)))
+    }),
+    dynamodb_extension: Some(|_| Box::new(destination::DestinationOperations)),
+};
+
+const STEP_FUNCTIONS: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_step_functions_model::state::register),
+    start_jobs: Some(|on| {
+        let (tasks, settings) = (GatewayTasks::new(on.registry), &on.settings.workflows);
+        let backends =
+            stator_step_functions_service::Backends { tasks: tasks.clone(), jsonata: on.backends.jsonata.clone() };
+        let executions =
+            stator_step_functions_service::start_jobs(on.jobs, on.messaging, settings, backends, on.registry);
+        *on.workflows = Some(Workflows { executions, tasks, invoker: on.backends.invoker.clone() });
+    }),
+    add_handler: Some(|all, on| {
+        all.with(Arc::new(StepFunctions(on.backends.workflows.as_ref().map(|workflows| workflows.executions.clone()))))
+    }),
+    ..EMPTY
+};
+
+const SNS: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_sns_model::state::register),
+    start_jobs: Some(|on| stator_sns_service::start_jobs(on.jobs, on.messaging, &on.settings.sns)),
+    add_handler: Some(|all, on| all.with(Arc::new(Sns::new(on.messages.clone(), on.backends.webhook_hosts.clone())))),
+    ..EMPTY
+};
+
+const STS: ServiceDefinition =
+    ServiceDefinition { add_handler: Some(|all, on| all.with(Arc::new(Sts(on.backends.oidc.clone())))), ..EMPTY };
+
+const IAM: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_iam::register),
+    add_handler: Some(|all, _| all.with(Arc::new(IamService))),
+    ..EMPTY
+};
