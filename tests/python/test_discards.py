@@ -8,6 +8,7 @@ import pytest
 from cluster import wait_until
 from iam import unique
 from test_queue_triggers import FAILING, account  # noqa: F401
+from web import connect
 
 
 def publish_to_a_queue_without_a_policy(account, count):  # noqa: F811
@@ -36,14 +37,27 @@ def invoke_a_failing_function(account, count):  # noqa: F811
     return name
 
 
+def put_records_for_a_failing_function(account, count):  # noqa: F811
+    name, kinesis = account.function(FAILING, actions=["kinesis:*"]), connect("kinesis", account.cluster)
+    kinesis.create_stream(StreamName=name, ShardCount=1)
+    kinesis.get_waiter("stream_exists").wait(StreamName=name, WaiterConfig={"Delay": 0.2, "MaxAttempts": 300})
+    for _ in range(count):
+        kinesis.put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+    stream = kinesis.describe_stream_summary(StreamName=name)["StreamDescriptionSummary"]["StreamARN"]
+    settings = {"StartingPosition": "TRIM_HORIZON", "MaximumRetryAttempts": 0}
+    account.functions.create_event_source_mapping(FunctionName=name, EventSourceArn=stream, **settings)
+    return name
+
+
 @pytest.mark.parametrize(
     ("send", "kind", "reason"),
     [
         (publish_to_a_queue_without_a_policy, "topic", "denied"),
         (put_events_for_a_deleted_queue, "rule", "no_target"),
         (invoke_a_failing_function, "function", "failed"),
+        (put_records_for_a_failing_function, "function", "failed"),
     ],
-    ids=["topic", "rule", "function"],
+    ids=["topic", "rule", "function", "mapping"],
 )
 def test_discards_are_counted_and_named_in_the_status(account, send, kind, reason):  # noqa: F811
     name, node = send(account, 3), account.cluster.nodes[0]

@@ -123,6 +123,7 @@ def test_explain_includes_the_policy_and_tags_of_a_queue_topic_or_stream(audited
     text = explain(audited, user.name, action, denying, status=DENIED)
     assert f"Explicitly denied by:\n  resource policy {denying}" in text
     explain(audited, user.name, action, plain, status=ALLOWED)
+    assert "does not exist" in explain(audited, user.name, action, start + "missing", status=DENIED)
 
 
 def test_explain_includes_the_policy_and_tags_of_a_function(audited):
@@ -132,6 +133,12 @@ def test_explain_includes_the_policy_and_tags_of_a_function(audited):
     function.permit(named.arn)
     assert f"resource policy {function.arn}" in explain(audited, named.name, action, function.arn, status=ALLOWED)
     explain(audited, create_user(audited, by_tag).name, action, function.arn, status=ALLOWED)
+
+
+def test_explain_includes_the_tags_of_an_api(audited):
+    action = "execute-api:Invoke"
+    user = create_user(audited, allow(action), deny(action, StringEquals={"aws:ResourceTag/team": "payroll"}))
+    explain(audited, user.name, action, f"{RestApi(audited, tags={'team': 'payroll'}).arn}/live/GET/", status=DENIED)
 
 
 def test_explain_fails_for_an_api_with_a_resource_policy(audited):

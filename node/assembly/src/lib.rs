@@ -3,19 +3,18 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod backends;
 pub mod gateway;
 mod services;
 
+pub use backends::JobBackends;
+
 use prometheus_client::registry::Registry;
 use services::{JobContext, SERVICES};
-use stator_acm_service::AcmeSettings;
-use stator_backup_service::{Archive, ErrorLog};
 use stator_cluster::Node;
-use stator_environment::Network;
 use stator_jobs::Jobs;
 use stator_lambda_service::Invoker;
 use stator_messaging::Messaging;
-use stator_step_functions_model::expressions::jsonata::Jsonata;
 use stator_step_functions_service::{Executions, tasks::GatewayTasks};
 use stator_transactions::Recovery;
 use std::sync::Arc;
@@ -72,20 +71,6 @@ pub struct Workflows {
     tasks: Arc<GatewayTasks>,
     /// Runs the functions of tasks if the gateway has no Lambda, as in the simulation.
     invoker: Arc<dyn Invoker>,
-}
-
-/// The parts of a node that the services' background jobs use.
-pub struct JobBackends {
-    pub network: Arc<dyn Network>,
-    pub invoker: Arc<dyn Invoker>,
-    /// The log group for the errors of imports.
-    pub log: Arc<dyn ErrorLog>,
-    pub jsonata: Arc<dyn Jsonata>,
-    pub archive: Arc<Archive>,
-    /// The settings of the ACME client, or `None` if the node requests no certificates.
-    pub acme: Option<AcmeSettings>,
-    /// Whether the node is simulated, and therefore orders no certificates and writes no cluster backups.
-    pub is_simulated: bool,
 }
 
 /// Registers the decoders for the metadata that each service stores in the catalog (its catalog section). Must be

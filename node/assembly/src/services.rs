@@ -1,6 +1,6 @@
 //! The list of services. `docs/design/services.md` explains how to add one.
 
-use crate::{AllSettings, JobBackends, Workflows, gateway::Backends};
+use crate::{AllSettings, JobBackends, Workflows, backends::Backends};
 use prometheus_client::registry::Registry;
 use stator_acm_service::handler::Acm;
 use stator_api_gateway_service::control::ApiGateway;

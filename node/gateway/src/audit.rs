@@ -13,7 +13,7 @@ pub use trail::AuditTrail;
 use crate::{
     authentication::Sender,
     pipeline::{Call, UNKNOWN_OPERATION},
-    service::Handler,
+    service::{Category, Handler},
 };
 use http::header;
 use serde_json::Value;
@@ -26,21 +26,6 @@ const ACCESS_DENIED: &str = "AccessDeniedException";
 const QUERY_ACCESS_DENIED: &str = "AccessDenied";
 /// Interval at which a waiting request checks whether a mandatory audit log has written its backlog.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// How the audit log treats an operation. The first two are CloudTrail's event categories.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Category {
-    /// Always recorded.
-    Management,
-    /// Recorded only if access is denied, or if the operation accesses a table whose items are audited.
-    Data,
-    /// Always recorded, but never waits for a mandatory audit log to catch up, because operators use such operations to
-    /// find out that the log is stuck.
-    Diagnostic,
-    /// A read that reveals no items and that dashboards repeat every few seconds. Recorded only if access is denied,
-    /// because it would otherwise push other events out of the log. Like `Diagnostic`, it never waits for the log.
-    Monitoring,
-}
 
 /// Records a request in the audit log when dropped, so that a caller cannot avoid the log by disconnecting.
 pub struct AuditGuard<'a, H: Handler> {

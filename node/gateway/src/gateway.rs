@@ -10,7 +10,7 @@ use crate::{
     reply_body::ReplyBody,
     reply_memory::{ReplyPool, SlowReaders},
     request_id::RequestIds,
-    service::Services,
+    service::{CloseConnection, Services},
     settings::Settings,
     unauthenticated::{ClientConnection, UnauthenticatedConnections},
 };
@@ -65,11 +65,6 @@ pub struct Gateway {
     pub slow_readers: Arc<SlowReaders>,
     pub(crate) has_warned_about_region: AtomicBool,
 }
-
-/// An error that closes the connection without sending a response.
-#[derive(Debug, thiserror::Error)]
-#[error("closing the connection: the client sent an incomplete request, or has not read earlier responses")]
-pub(crate) struct CloseConnection;
 
 impl Gateway {
     /// Creates the node's gateway. Call [`serve`](Gateway::serve) on it once for each listener.

@@ -43,7 +43,7 @@ mod tests;
 mod tls;
 mod unauthenticated;
 
-pub use audit::{Allowlist, Category, parameter_name};
+pub use audit::{Allowlist, parameter_name};
 pub use authentication::{OpenSession, Session};
 pub use authorization::{ANY_RESOURCE, Peer};
 pub use body::BODY_BYTES_MAX;
@@ -63,7 +63,9 @@ pub use request_id::RequestId;
 pub use request_memory::RequestMemory;
 pub use role_client::{RoleClient, RoleRequest};
 pub use serve::Port;
-pub use service::{ErrorReply, Handler, Service, Services, is_form, is_json, is_query, signed_service, target};
+pub use service::{
+    Category, ErrorReply, Handler, Service, Services, Throttled, is_form, is_json, is_query, signed_service, target,
+};
 pub use settings::{Authentication, Settings};
 pub use stator_iam::{Resource, Tagged};
 pub use stator_policy::{Action, Context, EVERY_VALUE, Keys, find_tag};

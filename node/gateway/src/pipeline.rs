@@ -5,14 +5,17 @@ use crate::{
     audit::{AuditGuard, AuditTrail},
     authentication::Sender,
     authorization::Peer,
-    gateway::{CloseConnection, Gateway},
+    gateway::Gateway,
     receive::{AdmittedRequest, ReceivedRequest, Requirements},
-    regions::{self, Forwarder},
-    reply::{self, ReplyEncoding},
+    regions,
+    regions::Forwarder,
+    reply,
+    reply::ReplyEncoding,
     reply_body::ReplyBody,
-    reply_memory::{self, ReplyMemory},
+    reply_memory,
+    reply_memory::ReplyMemory,
     request_id::RequestId,
-    service::{Handler, Service},
+    service::{CloseConnection, Handler, Service, Throttled},
     unauthenticated::ClientConnection,
 };
 use bytes::Bytes;
@@ -34,6 +37,8 @@ use std::{
 
 /// The operation name in metrics and logs for a request without a known operation.
 pub const UNKNOWN_OPERATION: &str = "Unknown";
+/// The names of [`Error::Throttled`] in the JSON protocols and in the query protocol.
+const THROTTLING_ERRORS: [&str; 2] = ["ThrottlingException", "Throttling"];
 
 /// The per-request context that is passed to a service.
 pub struct Call<'c> {
@@ -325,6 +330,9 @@ fn complete<S: Service>(
             (Some(name), response)
         }
     };
+    if error.as_deref().is_some_and(|name| THROTTLING_ERRORS.contains(&name) || S::THROTTLING_ERROR == Some(name)) {
+        response.extensions_mut().insert(Throttled);
+    }
     if !reply::has_id(&response) {
         if S::HAS_CHECKSUM {
             let (length, length_min) = (response.body().len(), gateway.settings.compressed_reply_bytes_min);

@@ -4,9 +4,9 @@ use crate::{
     admission::{Counted, Permit, Reservation, shed},
     authentication::{Claim, Sender},
     body::{BODY_BYTES_MAX, BodyError, BodyReader, BodyTimeout, REFUSED_BYTES_MAX, RequestBody},
-    gateway::{CloseConnection, Gateway},
+    gateway::Gateway,
     role_client::SentByService,
-    service::Service,
+    service::{CloseConnection, Service},
     unauthenticated::{ClientConnection, UnauthenticatedMemory},
 };
 use bytes::Bytes;

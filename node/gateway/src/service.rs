@@ -1,16 +1,8 @@
 //! The traits that a service implements, and the list of services that a gateway serves.
 
 use crate::{
-    audit::Category,
-    authentication::OpenSession,
-    authorization::Peer,
-    body::BODY_BYTES_MAX,
-    gateway::{CloseConnection, Gateway},
-    pipeline::{self, Call},
-    regions::Forwarder,
-    reply_body::ReplyBody,
-    request_id::RequestId,
-    unauthenticated::ClientConnection,
+    authentication::OpenSession, authorization::Peer, body::BODY_BYTES_MAX, gateway::Gateway, pipeline, pipeline::Call,
+    regions::Forwarder, reply_body::ReplyBody, request_id::RequestId, unauthenticated::ClientConnection,
 };
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Response, header, request};
@@ -95,6 +87,10 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// services before it.
     const EXCLUSIVE_TARGET_PREFIX: Option<&'static str> = None;
 
+    /// The name of the error with which the service reports an overloaded partition, if it is not the common one.
+    /// See [`Throttled`].
+    const THROTTLING_ERROR: Option<&'static str> = None;
+
     /// Recognizes a request from its HTTP method, path and headers. Returns `None` if the request is for another
     /// service.
     fn claim(&self, head: &request::Parts) -> Option<Self::Request>;
@@ -134,6 +130,11 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
         None
     }
 }
+
+/// The extension of a response to a request that was throttled, and therefore had no effect. With it, the node's own
+/// services can retry a request without knowing each service's name for that error.
+#[derive(Clone, Copy)]
+pub struct Throttled;
 
 /// An error's name and its HTTP response.
 pub type ErrorReply = (Cow<'static, str>, Response<ReplyBody>);
@@ -327,3 +328,23 @@ fn service_of(credential: &str) -> Option<&str> {
     let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     ((1..=SERVICE_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_name)).then_some(name)
 }
+
+/// How the audit log treats an operation. The first two are CloudTrail's event categories.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Category {
+    /// Always recorded.
+    Management,
+    /// Recorded only if access is denied, or if the operation accesses a table whose items are audited.
+    Data,
+    /// Always recorded, but never waits for a mandatory audit log to catch up, because operators use such operations to
+    /// find out that the log is stuck.
+    Diagnostic,
+    /// A read that reveals no items and that dashboards repeat every few seconds. Recorded only if access is denied,
+    /// because it would otherwise push other events out of the log. Like `Diagnostic`, it never waits for the log.
+    Monitoring,
+}
+
+/// An error that closes the connection without sending a response.
+#[derive(Debug, thiserror::Error)]
+#[error("closing the connection: the client sent an incomplete request, or has not read earlier responses")]
+pub(crate) struct CloseConnection;

@@ -84,6 +84,7 @@ impl Handler for Bell {
     fn authorize(&self, request: &Self::Request, call: &Call<'_>) -> Result<(), Error> {
         match request.ok_or(Error::UnknownOperation)? {
             "Forget" | "Grant" => Ok(()),
+            "Flood" => Err(Error::Throttled("slow down".to_owned())),
             "Skip" => {
                 call.skip_authorization();
                 Ok(())
@@ -125,7 +126,11 @@ impl Service for Bell {
 
     fn claim(&self, head: &request::Parts) -> Option<Self::Request> {
         let name = target(head)?.strip_prefix(self.prefix)?;
-        Some(["Ring", "Melt", "Find", "Forget", "Skip", "Assume", "Grant"].into_iter().find(|known| *known == name))
+        Some(
+            ["Ring", "Melt", "Flood", "Find", "Forget", "Skip", "Assume", "Grant"]
+                .into_iter()
+                .find(|known| *known == name),
+        )
     }
 
     fn refuse(_: &Self::Request, _: &Gateway, error: Error) -> ErrorReply {
@@ -252,6 +257,20 @@ async fn request_that_repeats_a_resource_name_field_more_than_16_times_is_reject
         assert!(response.starts_with(status), "{response}");
     }
     assert_eq!(fixture.bell.executed.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn only_the_response_to_a_throttled_request_is_marked_as_throttled() {
+    let fixture = Fixture::start().await;
+    for (target, is_throttled) in [("Bell.Flood", true), ("Bell.Ring", false), ("Bell.Forget", false)] {
+        let (mut head, ()) = Request::post("/").header("x-amz-target", target).body(()).unwrap().into_parts();
+        head.extensions.insert(crate::role_client::SentByService {
+            sender: crate::authentication::Sender::Anyone,
+            signing_name: Bell::SIGNING_NAME,
+        });
+        let response = fixture.gateway.route_complete(&head, BODY.into(), crate::Peer::default()).await.unwrap();
+        assert_eq!(response.extensions().get::<crate::Throttled>().is_some(), is_throttled, "{target}");
+    }
 }
 
 #[tokio::test]

@@ -276,16 +276,10 @@ fn start_services(
     let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
     let archive =
         node_settings.stores.open(node, data, opened.rows.space().clone(), split_bytes, scale, &mut opened.registry);
-    let (invoker, log) = functions.for_jobs();
-    let backends = JobBackends {
-        network: network.clone(),
-        invoker,
-        log,
-        jsonata: Arc::new(Evaluators::new(&mut opened.registry)),
-        archive: archive.clone(),
-        acme: node_settings.clients.web.acme.service(),
-        is_simulated: false,
-    };
+    let ((invoker, log), acme) = (functions.for_jobs(), node_settings.clients.web.acme.service());
+    let (jsonata, peers) = (Arc::new(Evaluators::new(&mut opened.registry)), network.clone());
+    let backends =
+        JobBackends { network: peers, invoker, log, jsonata, archive: archive.clone(), acme, is_simulated: false };
     let workflows = stator_assembly::start(node, &settings, backends, &mut opened.registry);
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let usage = Usage::start(node, network.clone(), node_settings.events.usage.service(), &mut opened.registry);

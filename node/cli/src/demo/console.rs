@@ -6,6 +6,7 @@
 
 mod calls;
 mod forward;
+mod response;
 mod server;
 mod state;
 

@@ -1,7 +1,7 @@
 //! Commands for backups: retain and read the changes of a backup chain, fix a point in time, and load a partition
 //! during a restore or an import.
 
-use crate::{command::impl_ask, items::IndexCount};
+use crate::{ask::impl_ask, items::IndexCount};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{

@@ -2,7 +2,8 @@
 //! applied.
 
 use crate::{
-    command::{Command, EntryNumber, impl_ask},
+    ask::impl_ask,
+    command::{Command, EntryNumber},
     items::{Get, Page},
     reply::Reply,
 };

@@ -1,7 +1,7 @@
 //! Commands for the partition as a whole: set or update the table description, close the partition, forget old
 //! command ids, and trim the change log. All are idempotent, because the values that they set only increase.
 
-use crate::command::impl_ask;
+use crate::ask::impl_ask;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
 

@@ -1,7 +1,7 @@
 //! Commands for a table's *streaming destination*: a consumer outside the table's partitions that receives each change
 //! with both images.
 
-use crate::command::impl_ask;
+use crate::ask::impl_ask;
 use serde::{Deserialize, Serialize};
 use stator_changelog::{ChangeRecord, SequenceNumber};
 

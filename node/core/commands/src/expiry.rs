@@ -1,6 +1,6 @@
 //! Commands for time to live (TTL): delete expired items, and add existing items to the expiry index.
 
-use crate::{command::impl_ask, global_indexes::Backfill};
+use crate::{ask::impl_ask, global_indexes::Backfill};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_rows::expiry::Window;

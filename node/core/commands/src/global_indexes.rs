@@ -7,7 +7,7 @@ mod session;
 pub use positions::{Positions, Received, SpanMap};
 pub use session::{Receiver, Session, SessionError};
 
-use crate::{capacity::Units, command::impl_ask};
+use crate::{ask::impl_ask, capacity::Units};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::KeySpan;

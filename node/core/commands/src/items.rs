@@ -8,11 +8,7 @@ pub use bounds::PageKeys;
 pub use index_keys::{WriteKind, check_index_keys, check_keys};
 pub use replies::{GetReply, GlobalWrite, IndexCount, PageReply, WriteReply};
 
-use crate::{
-    admission::AdmittedRead,
-    caches::Load,
-    command::{Command, impl_ask},
-};
+use crate::{admission::AdmittedRead, ask::impl_ask, caches::Load, command::Command};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::KeySpan;

@@ -9,6 +9,7 @@
 
 pub mod admission;
 pub mod archive;
+mod ask;
 pub mod caches;
 pub mod capacity;
 pub mod codec;

@@ -1,7 +1,7 @@
 //! Commands for durable messages and timers (`docs/design/messages.md`). Only the partitions of
 //! [`SystemTable::MESSAGES`](stator_catalog::SystemTable::MESSAGES) accept them.
 
-use crate::{Command, command::impl_ask};
+use crate::{Command, ask::impl_ask};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_messages::{

@@ -3,7 +3,7 @@
 
 pub mod anti_entropy;
 
-use crate::{command::impl_ask, global_indexes::Backfill};
+use crate::{ask::impl_ask, global_indexes::Backfill};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::KeySpan;

@@ -1,6 +1,6 @@
 //! Commands that split and merge partitions.
 
-use crate::{Command, command::impl_ask, items::IndexCount, streams::DescribeShardsUnlessRetired};
+use crate::{Command, ask::impl_ask, items::IndexCount, streams::DescribeShardsUnlessRetired};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{MappingId, ResizePlan, archive::ChainId};
 use stator_item::{PartitionId, RegionId, TableId};

@@ -4,7 +4,7 @@ mod page;
 
 pub use page::PageBuilder;
 
-use crate::command::impl_ask;
+use crate::ask::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{KeySchema, StreamLabel, StreamView};

@@ -1,6 +1,6 @@
 //! Commands that save and read how far an event source mapping has processed a partition's stream.
 
-use crate::command::impl_ask;
+use crate::ask::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{MappingId, StartingPosition, StreamLabel};

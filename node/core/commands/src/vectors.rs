@@ -1,6 +1,6 @@
 //! The command for a nearest-neighbour search in a vector index, and the merging of its results.
 
-use crate::command::impl_ask;
+use crate::ask::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::KeySpan;

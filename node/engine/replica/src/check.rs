@@ -2,8 +2,8 @@
 
 use crate::{
     rows::{ViewedRows, range},
-    shared::damaged,
-    snapshot::{Source, state_ranges},
+    shared::{damaged, state_ranges},
+    snapshot::Source,
     state_machine::decode_applied,
 };
 use stator_consensus::{Applied, Digest};

@@ -7,9 +7,10 @@
 //! exists, or from the marker of a snapshot installation.
 
 use crate::{
-    rows::{self, ViewedRows},
-    shared::damaged,
-    snapshot::{remove_data, state_ranges},
+    rows,
+    rows::ViewedRows,
+    shared::{damaged, state_ranges},
+    snapshot::remove_data,
     stored_partitions,
 };
 use bytes::{Buf, BufMut, Bytes};

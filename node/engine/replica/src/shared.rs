@@ -18,7 +18,6 @@ use crate::{
     rows,
     rows::ViewedRows,
     settings::Settings,
-    snapshot::state_ranges,
     watchers::Watchers,
 };
 use bytes::Bytes;
@@ -374,3 +373,11 @@ pub(crate) fn damaged(error: ReadError) -> DiskError {
 
 #[cfg(test)]
 mod tests;
+
+/// Returns the key ranges of a partition's change log and state, excluding the replica's local metadata.
+pub(crate) fn state_ranges(partition: stator_item::PartitionId) -> [(Family, KeyRange); 2] {
+    [
+        (Family::Changes, rows::range(&keys::changes_bounds(partition))),
+        (Family::State, rows::range(&keys::state_bounds(partition))),
+    ]
+}

@@ -221,13 +221,5 @@ pub fn remove_data(shared_rows: &dyn Rows, ranges: Vec<(Family, KeyRange)>) -> R
     shared_rows.flush()
 }
 
-/// Returns the key ranges of a partition's change log and state, excluding the replica's local metadata.
-pub(crate) fn state_ranges(partition: stator_item::PartitionId) -> [(Family, KeyRange); 2] {
-    [
-        (Family::Changes, rows::range(&keys::changes_bounds(partition))),
-        (Family::State, rows::range(&keys::state_bounds(partition))),
-    ]
-}
-
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use stator_catalog::SystemTable;
 use stator_cluster::{ChangeError, Consistency, Deadline, known_system_table, system_table};
 use stator_commands::{
     Refusal,
-    transactions::{CancellationReason, ClaimedTables, LocatedWrite, RequestToken},
+    transactions::{ClaimedTables, LocatedWrite, RequestToken},
 };
 use stator_mutants::Mutant;
 
@@ -82,17 +82,5 @@ impl Coordinator {
                 "could not reset the claim of a request token, which still refers to a deleted table"
             );
         }
-    }
-}
-
-/// Converts the cancellation of a throttled retry into an error that SDKs retry with the same token. This is necessary
-/// because the first attempt may still be in flight, and may commit.
-pub(crate) fn retryable_if_throttled(refusal: Refusal, is_retry: bool) -> Refusal {
-    let is_throttling = |reason: &Option<CancellationReason>| {
-        matches!(reason, Some(CancellationReason::Throttled | CancellationReason::ProvisionedThroughputExceeded))
-    };
-    match refusal {
-        Refusal::Cancelled(reasons) if is_retry && reasons.iter().any(is_throttling) => Refusal::Overloaded,
-        other => other,
     }
 }

@@ -7,7 +7,6 @@ mod preparing;
 mod replies;
 
 use crate::{
-    claiming::retryable_if_throttled,
     finishing::{ask, finish_all, forget},
     forget_queue::ForgetQueue,
     parts::{Part, in_order, routed_parts},
@@ -416,5 +415,17 @@ impl Transaction {
             *first = Some(CancellationReason::Conflict);
         }
         reasons
+    }
+}
+
+/// Converts the cancellation of a throttled retry into an error that SDKs retry with the same token. This is necessary
+/// because the first attempt may still be in flight, and may commit.
+pub(crate) fn retryable_if_throttled(refusal: Refusal, is_retry: bool) -> Refusal {
+    let is_throttling = |reason: &Option<CancellationReason>| {
+        matches!(reason, Some(CancellationReason::Throttled | CancellationReason::ProvisionedThroughputExceeded))
+    };
+    match refusal {
+        Refusal::Cancelled(reasons) if is_retry && reasons.iter().any(is_throttling) => Refusal::Overloaded,
+        other => other,
     }
 }

@@ -1,6 +1,6 @@
 //! Authenticates and parses the `/demo/` calls, which docs/guides/demo.md lists.
 
-use super::{server::Rejection, state::Cursor};
+use super::{response::Rejection, state::Cursor};
 use crate::demo::{cluster::START_TIMEOUT, control::Command, faults::Fault};
 use http::{Method, StatusCode, header, request::Parts};
 use serde::{Deserialize, de::DeserializeOwned};

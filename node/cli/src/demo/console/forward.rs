@@ -3,7 +3,7 @@
 //!
 //! It uses hyper directly, because reqwest would add an `Accept` header.
 
-use super::server::json_response;
+use super::response::json_response;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};

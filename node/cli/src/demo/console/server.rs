@@ -1,12 +1,16 @@
 //! Accepts connections, checks the `Host` header, and passes each request to the files, the calls or the forwarder.
 
-use super::{calls::Calls, forward::Forwarder};
+use super::{
+    calls::Calls,
+    forward::Forwarder,
+    response::{Rejection, json_response},
+};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
+use http::{HeaderMap, Request, Response, StatusCode, header, uri::Authority};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use serde_json::{Value, json};
+use serde_json::json;
 use stator_server::console::{Authentication, Config};
 use std::{convert::Infallible, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
@@ -26,9 +30,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// read its response.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The status and message of an error response.
-pub type Rejection = (StatusCode, String);
 
 pub struct Server {
     pub region: &'static str,
@@ -117,19 +118,10 @@ async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Rejection>
     }
 }
 
-pub fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(body.to_string()));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use http::HeaderValue;
 
     #[test]
     fn has_loopback_host_rejects_names_that_a_web_site_can_own() {

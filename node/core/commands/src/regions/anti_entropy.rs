@@ -1,7 +1,7 @@
 //! Commands for anti-entropy between regions (`docs/design/anti-entropy.md`): digests of key ranges, versions of single
 //! items, and conditional repairs.
 
-use crate::command::impl_ask;
+use crate::ask::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::anti_entropy::Resolution;

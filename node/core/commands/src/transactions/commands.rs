@@ -1,8 +1,8 @@
 //! The commands that a transaction coordinator sends to partitions, and their replies.
 
 use crate::{
+    ask::impl_ask,
     capacity::Throttled,
-    command::impl_ask,
     items::{Delete, Get, GetReply, Put, UpdateItem, WriteOptions, WriteReply},
     reply::Refusal,
     transactions::{CommitRecord, Decision, ItemLocation, RequestToken, TransactionId},

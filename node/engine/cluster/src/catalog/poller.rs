@@ -4,7 +4,6 @@ use super::{
     client::CatalogClient,
     messages::{Answer, Message, decode, encode},
     updates::encode_with,
-    watcher::REQUEST_TIMEOUT,
 };
 use crate::metrics::Metrics;
 use stator_catalog::{
@@ -125,3 +124,6 @@ impl Poller {
 
 #[cfg(test)]
 mod tests;
+
+/// Timeout of one catalog request. The receiver of a long poll waits half as long for a newer catalog.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);

@@ -3,7 +3,7 @@
 
 use super::{
     client::{CatalogClient, CatalogReplica},
-    poller::Poller,
+    poller::{Poller, REQUEST_TIMEOUT},
     state_machine::{CatalogStateMachine, OwnReplica},
 };
 use crate::{error::ClusterError, metrics::Metrics, partition_client::Deadline, removed::LastRemoval};
@@ -15,8 +15,6 @@ use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// Timeout of one catalog request. The receiver of a long poll waits half as long for a newer catalog.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// If the local catalog replica delivers no update for this long and another node has a newer revision, this node

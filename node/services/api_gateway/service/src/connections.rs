@@ -20,7 +20,7 @@ use prometheus_client::{
 use serde::{Deserialize, Serialize};
 use stator_api_gateway_model::{protocol::websocket::ConnectionInfo, state::Apis};
 use stator_cluster::{Node, system_tables::SystemItems};
-use stator_environment::{BoxFuture, Handler, Network, Service};
+use stator_environment::{BoxFuture, FairPool, Handler, Network, Service};
 use stator_item::NodeId;
 use stator_lambda_service::Functions;
 use std::{
@@ -31,7 +31,6 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::Semaphore;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Bounds the load that connecting and disconnecting clients can put on the database.
@@ -64,7 +63,7 @@ pub struct Connections {
     has_orphans: AtomicBool,
     /// The result of the last complete recovery of this node's rows.
     backlog: Mutex<disconnects::Backlog>,
-    database_calls: Semaphore,
+    database_calls: FairPool,
     metrics: Metrics,
 }
 
@@ -141,7 +140,7 @@ impl Connections {
             is_cut_off: AtomicBool::new(false),
             has_orphans: AtomicBool::new(true),
             backlog: Mutex::default(),
-            database_calls: Semaphore::new(DATABASE_CALLS_MAX),
+            database_calls: FairPool::taking_turns(DATABASE_CALLS_MAX),
             metrics: Metrics::new(registry),
         });
         connections.network.serve(Service::WebSockets, Arc::new(PeerHandler(Arc::downgrade(&connections))));

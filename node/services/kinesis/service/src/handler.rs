@@ -21,7 +21,7 @@ use stator_gateway::{
     target,
 };
 use stator_kinesis_model::{
-    api::{Encoding, KinesisError, Operation, cbor},
+    api::{Encoding, KinesisError, Operation, cbor, generated::errors},
     state::StreamUpdate,
 };
 use stator_messaging::Messages;
@@ -182,6 +182,7 @@ fn empty((): ()) -> Vec<u8> {
 }
 
 impl Service for Kinesis {
+    const THROTTLING_ERROR: Option<&'static str> = Some(errors::PROVISIONED_THROUGHPUT_EXCEEDED.name);
     const EXCLUSIVE_TARGET_PREFIX: Option<&'static str> = Some(Operation::TARGET_PREFIX);
 
     fn claim(&self, head: &Parts) -> Option<RequestKind> {

@@ -2,7 +2,7 @@
 
 use crate::{
     deployment::{CodeError, CodeSource},
-    layers::link_layer,
+    layers::{create_readable_folder, link_layer},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -337,22 +337,6 @@ pub(crate) fn safe_relative_path(name: &str) -> Option<PathBuf> {
         }
     }
     Some(path)
-}
-
-/// Creates a folder and its missing parents. They are world-readable regardless of the umask.
-pub(crate) fn create_readable_folder(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    if let Some(parent) = path.parent() {
-        create_readable_folder(parent)?;
-    }
-    match fs::create_dir(path) {
-        // Instances that start at the same time may create the same mount point.
-        Err(error) if !path.is_dir() => return Err(error),
-        _ => {}
-    }
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Lets a function with a network namespace call the node over HTTPS under other host names, such as AWS's.
 
 use crate::{
-    code::create_readable_folder,
     deployment::{Deployment, Endpoint},
     interpreter::RuntimeFamily,
+    layers::create_readable_folder,
     sandbox::plan::{Bind, HOSTS_FILE, HTTPS_ROOT, LOCAL_HOSTS},
 };
 use std::{

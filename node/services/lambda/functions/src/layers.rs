@@ -1,9 +1,10 @@
 //! Makes a function's layers visible to it: their mounts, and the search paths that Lambda defines for each runtime.
 //! <https://docs.aws.amazon.com/lambda/latest/dg/packaging-layers.html>
 
-use crate::{code::create_readable_folder, interpreter::RuntimeFamily, sandbox::plan::Bind};
+use crate::{interpreter::RuntimeFamily, sandbox::plan::Bind};
 use std::{
     fs, io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -77,6 +78,22 @@ pub(crate) fn link_layer(layer: &Path, target: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Creates a folder and its missing parents. They are world-readable regardless of the umask.
+pub(crate) fn create_readable_folder(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    if let Some(parent) = path.parent() {
+        create_readable_folder(parent)?;
+    }
+    match fs::create_dir(path) {
+        // Instances that start at the same time may create the same mount point.
+        Err(error) if !path.is_dir() => return Err(error),
+        _ => {}
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
 
 #[cfg(test)]

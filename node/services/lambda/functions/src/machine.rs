@@ -3,8 +3,9 @@
 
 use crate::{
     RunnerSettings, SandboxMode,
-    code::{CodeCache, create_readable_folder},
+    code::CodeCache,
     deployment::RunError,
+    layers::create_readable_folder,
     sandbox::{
         cgroup::Cgroups,
         launch,

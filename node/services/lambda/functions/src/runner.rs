@@ -2,7 +2,7 @@
 
 use crate::{
     RunnerSettings,
-    code::{CodeCache, create_readable_folder},
+    code::CodeCache,
     deployment::{
         CodeSource, CredentialIssuer, Deployment, Endpoint, FailureKind, Invocation, InvocationResult, LogSink,
         Outcome, RunError,
@@ -11,6 +11,7 @@ use crate::{
     https::HttpsEndpoint,
     instance::{Instance, InvocationTiming, RunOutcome},
     interpreter::RuntimeFamily,
+    layers::create_readable_folder,
     machine::check_secrets,
     metrics::Metrics,
     pool::{InstanceKey, Lease, Pool},

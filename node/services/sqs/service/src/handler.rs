@@ -22,7 +22,7 @@ use stator_gateway::{
     signed_service,
 };
 use stator_messaging::Messages;
-use stator_sqs_model::api::{Operation, SqsError};
+use stator_sqs_model::api::{Operation, SqsError, generated::errors};
 use std::borrow::Cow;
 use tokio_util::sync::CancellationToken;
 
@@ -170,6 +170,7 @@ fn empty((): ()) -> Vec<u8> {
 }
 
 impl Service for Sqs {
+    const THROTTLING_ERROR: Option<&'static str> = Some(errors::REQUEST_THROTTLED.name);
     const EXCLUSIVE_TARGET_PREFIX: Option<&'static str> = Some(Operation::TARGET_PREFIX);
 
     /// Accepts any path, because some clients send their requests to the queue's URL.

@@ -75,9 +75,9 @@ fn scalable_target_can_be_registered_changed_and_deregistered() {
         let set = (0..set).map(|number| (number.to_string(), String::new())).collect();
         Change::Scaling(ScalingChange::ChangeTags { target: 1, set, remove: vec!["0".into()] })
     };
-    done(&mut catalog, tags(51));
+    done(&mut catalog, tags(50));
     assert_eq!(target(&catalog).tags.len(), 50);
-    assert!(matches!(refused(&mut catalog, tags(52)), CatalogRefusal::TooManyTags { .. }));
+    assert!(matches!(refused(&mut catalog, tags(51)), CatalogRefusal::TooManyTags { .. }));
     done(&mut catalog, Change::Scaling(ScalingChange::Deregister { resource: resource(None, CapacityKind::Write) }));
     assert_eq!(catalog.scalable_targets().count(), 0);
 }

@@ -1,12 +1,13 @@
 //! Delivers `$disconnect` at least once. A connection's row, under its node and its id, holds the invocation to queue
 //! if the node cannot do so when the connection ends.
 
-use super::{ConnectionId, Connections, Registration};
+use super::{ConnectionId, Connections, Registration, api_of};
 use crate::serve::authorized_target;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Deadline, system_tables::text};
+use stator_environment::{Holder, Share};
 use stator_item::{Item, NodeId, TableId, Value};
 use stator_lambda_service::HttpEvent;
 use std::{
@@ -14,7 +15,6 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
     time::Duration,
 };
-use tokio::sync::SemaphorePermit;
 
 const TABLE: SystemTable = SystemTable::API_CONNECTIONS;
 /// The attribute with the JSON of a [`Disconnect`].
@@ -36,7 +36,7 @@ pub(super) struct Backlog(BTreeMap<String, usize>);
 
 impl Backlog {
     fn add(&mut self, connection_id: &str) {
-        let api_id = super::api_of(connection_id);
+        let api_id = api_of(connection_id);
         *self.0.entry(api_id.to_owned()).or_default() += 1;
     }
 
@@ -69,7 +69,7 @@ impl Registration {
         if connections.backlog.lock().is_full(&self.connection.info.id) {
             return Err("too many $disconnect events cannot be queued: check the route's function".to_owned());
         }
-        let (_permit, deadline) = connections.database_permit().await?;
+        let (_permit, deadline) = connections.database_permit(&self.connection.info.id).await?;
         let table = connections.items.table(TABLE, deadline).await.map_err(reason)?;
         let invocation = Value::String(serde_json::to_string(disconnect).map_err(reason)?);
         let (node, item) =
@@ -81,21 +81,30 @@ impl Registration {
     /// Queues `disconnect` and deletes the row. After an error, the row is left for recovery.
     pub async fn finish(mut self, disconnect: Option<Disconnect>) -> Result<(), String> {
         let row = self.may_have_row.then_some((self.connections.node.id(), self.connection.info.id.as_str()));
-        self.connections.deliver(disconnect, row).await?;
+        self.connections.deliver(&self.connection.info.id, disconnect, row).await?;
         self.may_have_row = false;
         Ok(())
     }
 }
 
 impl Connections {
-    async fn database_permit(&self) -> Result<(SemaphorePermit<'_>, Deadline), String> {
-        let permit = self.node.environment().timeout(DATABASE_TIMEOUT, self.database_calls.acquire()).await;
-        let permit = permit.and_then(Result::ok).ok_or("too many clients are connecting or disconnecting")?;
+    async fn database_permit(&self, id: &str) -> Result<(Share, Deadline), String> {
+        let permit = self
+            .node
+            .environment()
+            .timeout(DATABASE_TIMEOUT, self.database_calls.take(Holder::of(api_of(id)), 1))
+            .await;
+        let permit = permit.ok_or("too many clients are connecting or disconnecting")?;
         Ok((permit, self.node.deadline(DATABASE_TIMEOUT)))
     }
 
-    async fn deliver(&self, disconnect: Option<Disconnect>, row: Option<(NodeId, &str)>) -> Result<(), String> {
-        let (_permit, deadline) = self.database_permit().await?;
+    async fn deliver(
+        &self,
+        id: &str,
+        disconnect: Option<Disconnect>,
+        row: Option<(NodeId, &str)>,
+    ) -> Result<(), String> {
+        let (_permit, deadline) = self.database_permit(id).await?;
         if let Some(Disconnect { function_arn, source_arn, role_arn, request_id, trace_id, event }) = disconnect {
             match authorized_target(&self.functions, &function_arn, &source_arn, role_arn.as_deref()) {
                 Ok(target) => {
@@ -177,7 +186,7 @@ impl Connections {
             return Ok(());
         }
         let disconnect = serde_json::from_str(text(row, INVOCATION).unwrap_or_default()).map_err(reason)?;
-        self.deliver(Some(disconnect), Some((node, id))).await?;
+        self.deliver(id, Some(disconnect), Some((node, id))).await?;
         self.metrics.recovered_disconnects.inc();
         Ok(())
     }

@@ -1,35 +1,16 @@
 //! Decides where a backup chain starts after a compaction, and which of its files are no longer used
 //! (`docs/design/archive.md`, "Compaction").
 
+use super::lineage::covered;
 use crate::archive::{
     LogEnd, Manifest, PartitionRange, Segment,
     lineage::{has_all_sources, resizes},
 };
 use stator_changelog::SequenceNumber;
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
 };
-
-/// Returns the segments of one log for which a single other segment has all changes after the record `start`, and a
-/// resolved timestamp that is no earlier.
-pub(crate) fn covered(segments: &[Segment], start: SequenceNumber) -> BTreeSet<Segment> {
-    let mut sorted: Vec<&Segment> = segments.iter().collect();
-    // Of two equal ranges, the one with fewer expired changes wins.
-    sorted.sort_by_key(|one| (one.after.max(start), Reverse((one.up_to, one.resolved_ms, one.after)), *one));
-    let (mut covered, mut furthest) = (BTreeSet::new(), None);
-    for segment in sorted {
-        let reach = (segment.up_to, segment.resolved_ms);
-        match furthest {
-            Some((up_to, resolved_ms)) if reach.0 <= up_to && reach.1 <= resolved_ms => {
-                covered.insert(segment.clone());
-            }
-            _ => furthest = furthest.max(Some(reach)),
-        }
-    }
-    covered
-}
 
 impl Manifest {
     /// Divides the tokens into the most ranges that no listed partition crosses. Each can get a new base on its own.

@@ -5,10 +5,14 @@
 //! the changes of an item are in the logs of all partitions whose range contains it, in ascending order of partition
 //! id.
 
-use crate::archive::{Manifest, PartitionFiles, Segment, compaction::covered, manifest::select_segments};
+use crate::archive::{Manifest, PartitionFiles, Segment, manifest::select_segments};
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 /// A partition and its inclusive range of partition key hashes (tokens). Partitions that were split by sort key
 /// share a token. Each then has the changes of some of its items, and readers need not know which.
@@ -239,3 +243,22 @@ impl Manifest {
 
 #[cfg(test)]
 mod tests;
+
+/// Returns the segments of one log for which a single other segment has all changes after the record `start`, and a
+/// resolved timestamp that is no earlier.
+pub(crate) fn covered(segments: &[Segment], start: SequenceNumber) -> BTreeSet<Segment> {
+    let mut sorted: Vec<&Segment> = segments.iter().collect();
+    // Of two equal ranges, the one with fewer expired changes wins.
+    sorted.sort_by_key(|one| (one.after.max(start), Reverse((one.up_to, one.resolved_ms, one.after)), *one));
+    let (mut covered, mut furthest) = (BTreeSet::new(), None);
+    for segment in sorted {
+        let reach = (segment.up_to, segment.resolved_ms);
+        match furthest {
+            Some((up_to, resolved_ms)) if reach.0 <= up_to && reach.1 <= resolved_ms => {
+                covered.insert(segment.clone());
+            }
+            _ => furthest = furthest.max(Some(reach)),
+        }
+    }
+    covered
+}

@@ -13,6 +13,7 @@ use prometheus_client::{
     metrics::{counter::Counter, histogram::Histogram},
     registry::Registry,
 };
+use sending::IndexWriteError;
 use stator_catalog::{Catalog, GlobalIndex};
 use stator_cluster::{Node, PartitionClient};
 use stator_environment::{InFlight, Register};
@@ -20,7 +21,7 @@ use stator_item::{PartitionId, TableId};
 use stator_jobs::{Consumer, PartitionLeader};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Semaphore;
-use writer::{IndexWriteError, write_index};
+use writer::write_index;
 
 /// Maximum number of global index writers per node that may concurrently send a larger batch than the default. This
 /// bounds their memory use.

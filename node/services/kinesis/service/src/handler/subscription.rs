@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response};
 use parking_lot::Mutex;
 use stator_aws::model::ToJson;
-use stator_environment::Environment;
+use stator_environment::{Environment, FairPool, Holder};
 use stator_gateway::{Disconnected, ReplyBody, ReplySender, reply};
 use stator_kinesis_model::{
     api::{
@@ -63,7 +63,7 @@ const EVENT_RESERVATION_BYTES: u32 = 2 << 20;
 /// Their events get a quarter of the gateway's memory for replies, and one consumer gets half of that. If several
 /// consumers stop reading and so hold all of it, their subscriptions are ended.
 pub(super) struct Subscriptions {
-    slots: Arc<Semaphore>,
+    slots: FairPool,
     /// Has a permit for each byte.
     memory: Semaphore,
     /// Notified while a subscription waits for `memory`.
@@ -78,7 +78,7 @@ impl Subscriptions {
     pub fn new(replies_bytes_max: usize, shutdown: CancellationToken) -> Subscriptions {
         let consumer_events_max = (replies_bytes_max / 8 / EVENT_RESERVATION_BYTES as usize).max(1);
         Subscriptions {
-            slots: Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX)),
+            slots: FairPool::new(SUBSCRIPTIONS_MAX),
             memory: Semaphore::new(2 * consumer_events_max * EVENT_RESERVATION_BYTES as usize),
             shortage: Notify::new(),
             consumers: Mutex::default(),
@@ -163,8 +163,9 @@ pub(super) async fn subscribe(
     let position = resolve(request, &stream, position).await?;
     end_dry_run(input.dry_run == Some(true))?;
     let (shared, messages) = (request.kinesis.subscriptions.clone(), request.messages);
-    let slot = shared.slots.clone().try_acquire_owned().map_err(|_| {
-        let message = format!("This node serves {SUBSCRIPTIONS_MAX} subscriptions, which is the limit. Use another.");
+    let slot = shared.slots.try_take(Holder::of(&stream.arn), 1).ok_or_else(|| {
+        let message =
+            format!("The stream has its share of this node's {SUBSCRIPTIONS_MAX} subscriptions. Use another node.");
         KinesisError::new(errors::LIMIT_EXCEEDED, message)
     })?;
     let shard = shard_of(&stream, position)?;

@@ -54,9 +54,7 @@ pub fn parse_any(
         }
         Operation::PutFunctionRecursionConfig => put_recursion_config(Input::from_http(request)?).map(drop),
         Operation::PutRuntimeManagementConfig => check_runtime_management(Input::from_http(request)?).map(drop),
-        Operation::CreateEventSourceMapping => {
-            create_mapping(&Input::from_http(request)?, catalog, owner, 0, 0).map(drop)
-        }
+        Operation::CreateEventSourceMapping => create(&Input::from_http(request)?, catalog, owner),
         Operation::UpdateEventSourceMapping => update_mapping(Input::from_http(request)?, catalog, owner).map(drop),
         Operation::GetEventSourceMapping | Operation::DeleteEventSourceMapping => read_mapping_id(request).map(drop),
         Operation::ListEventSourceMappings => list_mappings(Input::from_http(request)?, catalog, owner).map(drop),
@@ -80,4 +78,8 @@ pub fn parse_any(
         // The remaining operations have no request fields except a function name and a qualifier.
         _ => read_function(request).map(drop),
     }
+}
+
+fn create(input: &CreateEventSourceMappingRequest, catalog: &Catalog, owner: &Owner) -> Result<(), LambdaError> {
+    create_mapping(input, catalog, owner, 0, 0).map(drop)
 }

@@ -3,7 +3,7 @@
 use super::{Body, ControlCall};
 use crate::permissions::versions_of;
 use futures::future::try_join_all;
-use stator_aws::model::ToJson;
+use stator_aws::{arn::Owner, model::ToJson};
 use stator_catalog::{Catalog, CatalogRefusal, Change};
 use stator_cluster::{ChangeError, Deadline};
 use stator_kinesis_model::state::Stream;
@@ -79,30 +79,9 @@ impl ControlCall<'_, '_> {
         if let EventSource::Queue(queue) = source
             && known.is_none_or(|known| known.function != settings.function)
         {
-            self.check_queue(catalog, &queue.arn, &settings.function)?;
+            check_queue(catalog, &self.owner, &queue.arn, &settings.function)?;
         }
         self.check_new_destination(known, settings).await
-    }
-
-    /// Checks that the queue exists, and that the function ends before a message becomes visible again. The error texts
-    /// are Lambda's, because deployment tools look for them.
-    fn check_queue(&self, catalog: &Catalog, arn: &str, function: &str) -> Result<(), LambdaError> {
-        let queue = queue_name_of_arn(&self.owner, arn).and_then(|name| catalog.section::<Queues>().get(name));
-        let queue = queue.ok_or_else(|| {
-            LambdaError::invalid(format!(
-                "Error occurred while ReceiveMessage. SQS Error Code: AWS.SimpleQueueService.NonExistentQueue. SQS \
-                 Error Message: The queue {arn} does not exist in this region and account."
-            ))
-        })?;
-        let versions = FunctionReference::parse(function).and_then(|reference| versions_of(catalog, &reference));
-        let timeouts = versions.into_iter().flatten().map(|version| u64::from(version.configuration.timeout_s));
-        match timeouts.max().filter(|timeout_s| *timeout_s > queue.visibility_timeout_s) {
-            Some(timeout_s) => Err(LambdaError::invalid(format!(
-                "Queue visibility timeout: {} seconds is less than Function timeout: {timeout_s} seconds",
-                queue.visibility_timeout_s
-            ))),
-            None => Ok(()),
-        }
     }
 
     async fn check_new_destination(
@@ -145,6 +124,27 @@ impl ControlCall<'_, '_> {
         })?;
         let mapping = outcome.get::<Mappings>().ok_or_else(LambdaError::internal)?;
         Ok(describe_mapping(mapping, &self.functions.tables.catalog(), &self.owner).to_json())
+    }
+}
+
+/// Checks that the queue exists, and that the function ends before a message becomes visible again. The error texts
+/// are Lambda's, because deployment tools look for them.
+fn check_queue(catalog: &Catalog, owner: &Owner, arn: &str, function: &str) -> Result<(), LambdaError> {
+    let queue = queue_name_of_arn(owner, arn).and_then(|name| catalog.section::<Queues>().get(name));
+    let queue = queue.ok_or_else(|| {
+        LambdaError::invalid(format!(
+            "Error occurred while ReceiveMessage. SQS Error Code: AWS.SimpleQueueService.NonExistentQueue. SQS \
+                 Error Message: The queue {arn} does not exist in this region and account."
+        ))
+    })?;
+    let versions = FunctionReference::parse(function).and_then(|reference| versions_of(catalog, &reference));
+    let timeouts = versions.into_iter().flatten().map(|version| u64::from(version.configuration.timeout_s));
+    match timeouts.max().filter(|timeout_s| *timeout_s > queue.visibility_timeout_s) {
+        Some(timeout_s) => Err(LambdaError::invalid(format!(
+            "Queue visibility timeout: {} seconds is less than Function timeout: {timeout_s} seconds",
+            queue.visibility_timeout_s
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads and writes the attributes of a queue. Source: SQS API Reference, "SetQueueAttributes".
 
+use super::error::invalid_value;
 use crate::{
     api::{
         SqsError,
@@ -31,10 +32,6 @@ const REDRIVE_DOCUMENT_BYTES_MAX: usize = 4_096;
 
 fn unknown(name: &str) -> SqsError {
     SqsError::new(errors::INVALID_ATTRIBUTE_NAME, format!("Unknown Attribute {name:.80}."))
-}
-
-pub(crate) fn invalid_value(name: &str, reason: impl std::fmt::Display) -> SqsError {
-    SqsError::new(errors::INVALID_ATTRIBUTE_VALUE, format!("Invalid value for the parameter {name}. Reason: {reason}."))
 }
 
 /// Returns every attribute of a queue's definition, with `None` for those that the queue does not have.

@@ -104,3 +104,7 @@ impl From<Error> for SqsError {
         SqsError { status: query.status, name, code: query.type_name, message: query.message.unwrap_or(description) }
     }
 }
+
+pub(crate) fn invalid_value(name: &str, reason: impl std::fmt::Display) -> SqsError {
+    SqsError::new(errors::INVALID_ATTRIBUTE_VALUE, format!("Invalid value for the parameter {name}. Reason: {reason}."))
+}

@@ -3,7 +3,7 @@
 use crate::{
     api::{
         SqsError,
-        attributes::invalid_value,
+        error::invalid_value,
         generated::{AddPermissionRequest, errors},
         names::is_identifier,
         queue_arn,

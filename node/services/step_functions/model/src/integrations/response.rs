@@ -52,8 +52,8 @@ impl Action {
         }
     }
 
-    /// Returns whether the request failed because the cluster is briefly unavailable or overloaded, and can be sent
-    /// again without a second effect.
+    /// Returns whether the request failed because the cluster is briefly unavailable, and can be sent again without a
+    /// second effect. The gateway marks the responses to throttled requests, which can be sent again too.
     pub fn should_retry(self, response: &Response<Bytes>) -> bool {
         match response.status() {
             // Stator's services use this status only if the request had no effect.
@@ -65,7 +65,7 @@ impl Action {
                 entries.any(|entry| entry["ErrorCode"] == "InternalException")
             }),
             status if status.is_success() => false,
-            _ => matches!(&*self.error(response).0, "ThrottlingException" | "TransactionInProgressException"),
+            _ => self.error(response).0 == "TransactionInProgressException",
         }
     }
 

@@ -171,7 +171,7 @@ fn request_with_an_unknown_outcome_is_retried_only_if_it_is_idempotent() {
     for (name, status, body, expected) in [
         ("dynamodb:updateItem", 503, "", true),
         ("dynamodb:updateItem", 500, "", false),
-        ("dynamodb:updateItem", 400, r#"{"__type":"a#ThrottlingException"}"#, true),
+        ("dynamodb:updateItem", 400, r#"{"__type":"a#TransactionInProgressException"}"#, true),
         ("dynamodb:updateItem", 400, r#"{"__type":"a#ProvisionedThroughputExceededException"}"#, false),
         ("dynamodb:getItem", 500, "", true),
         ("aws-sdk:dynamodb:transactWriteItems", 500, "", true),

@@ -8,7 +8,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use serde_json::Value;
 use stator_aws::Error;
 use stator_environment::{Backoff, BoxFuture, Environment};
-use stator_gateway::{Gateway, RoleClient};
+use stator_gateway::{Gateway, RoleClient, Throttled};
 use stator_item::{Uuid, lineage::TRACE_HEADER};
 use stator_lambda_service::{InvokeError, InvokeOutcome, Invoker};
 use stator_logs_service::Logs;
@@ -82,7 +82,11 @@ impl GatewayTasks {
                 }
             };
             let result = match response {
-                Ok(response) if action.should_retry(&response) => action.result(&response),
+                Ok(response)
+                    if response.extensions().get::<Throttled>().is_some() || action.should_retry(&response) =>
+                {
+                    action.result(&response)
+                }
                 Ok(response) => return action.result(&with_request_id(response, action, &call)),
                 Err(error @ Error::AccessDenied(_)) if is_catalog_fresh => return Err(role_failure(&call, &error)),
                 Err(error) => {

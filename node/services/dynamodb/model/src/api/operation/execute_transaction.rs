@@ -4,11 +4,11 @@
 use super::{
     Operation, TableAction, Tables,
     execute_statement::STATEMENT,
-    model::{self, TableReference},
+    model,
+    model::TableReference,
     select::ItemSelect,
     statement::{BoundStatement, PARAMETERS},
-    transact_get_items::reads_consumed,
-    transact_write_items::{ITEMS_MAX, Outcome},
+    transact_write_items::{ITEMS_MAX, Outcome, reads_consumed},
     transaction_items::{REPEATED_ITEM, check_size, render_responses},
 };
 use crate::{

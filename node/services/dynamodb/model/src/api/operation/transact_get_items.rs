@@ -5,11 +5,11 @@ use super::{
     expressions::{self, ExpressionAttributes},
     get_item::PROJECTION_GRAMMAR,
     model::{self, TableReference},
-    transact_write_items::{ITEMS_MAX, check_count},
+    transact_write_items::{ITEMS_MAX, check_count, reads_consumed},
     transaction_items::{TransactionItems, render_responses},
 };
 use crate::api::{
-    capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode, Units},
+    capacity::{CapacityDetail, ConsumedByTable, TransactionMode},
     error_table::ApiError,
 };
 use stator_aws::{
@@ -22,7 +22,7 @@ use stator_commands::{
 };
 use stator_expression::Projection;
 use stator_item::Item;
-use std::{collections::BTreeMap, slice};
+use std::slice;
 
 static GET: Structure = Structure {
     name: "Get",
@@ -126,15 +126,6 @@ impl TransactGetItems {
         object.end();
         Ok(())
     }
-}
-
-/// Sums the consumed read capacity per table. `references` gives the table of each read, in order.
-pub(super) fn reads_consumed<'r>(references: &[&'r TableReference], results: &[GetReply]) -> ConsumedByTable<'r> {
-    let mut consumed: BTreeMap<&TableReference, ConsumedCapacity> = BTreeMap::new();
-    for (reference, got) in references.iter().zip(results) {
-        consumed.entry(reference).or_default().table += Units::of_transaction_read(got.read_bytes);
-    }
-    consumed.into_iter().collect()
 }
 
 impl ItemGet {

@@ -3,14 +3,15 @@
 use super::{
     ItemAccess, Operation, TableAction, Tables, attributes, check_serving,
     condition_keys::Selection,
-    expressions::{self, ExpressionAttributes, Grammar},
-    model::{self, TableReference},
-    transact_get_items::reads_consumed,
+    expressions,
+    expressions::{ExpressionAttributes, Grammar},
+    model,
+    model::TableReference,
     transaction_items::{TransactionItems, check_size},
     update_item::refuse_key_changes,
 };
 use crate::api::{
-    capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode},
+    capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode, Units},
     collection_metrics::{self, TableCollections},
     error_table::ApiError,
 };
@@ -413,4 +414,13 @@ impl ItemWrite {
             }
         })
     }
+}
+
+/// Sums the consumed read capacity per table. `references` gives the table of each read, in order.
+pub(super) fn reads_consumed<'r>(references: &[&'r TableReference], results: &[GetReply]) -> ConsumedByTable<'r> {
+    let mut consumed: BTreeMap<&TableReference, ConsumedCapacity> = BTreeMap::new();
+    for (reference, got) in references.iter().zip(results) {
+        consumed.entry(reference).or_default().table += Units::of_transaction_read(got.read_bytes);
+    }
+    consumed.into_iter().collect()
 }

@@ -5,8 +5,8 @@
 
 use super::{
     GlobalIndexes,
-    sending::Sending,
-    writer::{BATCH_BYTES_MIN, IndexWriteError, wait_for_flush},
+    sending::{IndexWriteError, Sending},
+    writer::{BATCH_BYTES_MIN, wait_for_flush},
 };
 use stator_commands::global_indexes::Session;
 use stator_item::TableId;

@@ -1,6 +1,6 @@
 //! Sends the deliveries of one batch to the index partitions, and passes their replies to the session.
 
-use super::{GlobalIndexes, writer::IndexWriteError};
+use super::GlobalIndexes;
 use crate::handler::partitions;
 use futures::{StreamExt, stream::FuturesUnordered};
 use stator_catalog::KeySpan;
@@ -8,7 +8,7 @@ use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
 use stator_commands::{
     Refusal,
-    global_indexes::{Delivery, Receiver, Session},
+    global_indexes::{Delivery, Receiver, Session, SessionError},
 };
 use stator_environment::BoxFuture;
 use stator_item::{PartitionId, TableId};
@@ -80,4 +80,15 @@ impl GlobalIndexes {
         self.deliveries.inc();
         Ok(delivered.up_to)
     }
+}
+
+/// An error that stops the task that writes one partition's changes to a global index.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IndexWriteError {
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+    #[error("{0}")]
+    Session(#[from] SessionError),
+    #[error("the index has no partitions yet")]
+    NoReceivers,
 }

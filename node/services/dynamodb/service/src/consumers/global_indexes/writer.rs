@@ -1,9 +1,12 @@
 //! Writes the changes of one partition to one global index while this node leads the partition.
 
-use super::{GlobalIndexes, bypass, sending::Sending};
+use super::{
+    GlobalIndexes, bypass,
+    sending::{IndexWriteError, Sending},
+};
 use stator_commands::{
     Refusal,
-    global_indexes::{Backfill, Delivery, DescribeFeeds, FeedStatus, Receiver, Session, SessionError},
+    global_indexes::{Backfill, Delivery, DescribeFeeds, FeedStatus, Receiver, Session},
     resize::Drain,
 };
 use stator_environment::Environment;
@@ -34,17 +37,6 @@ const FLUSH_INTERVAL_MS: u64 = 100;
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a partition reports its backlog while it waits for its predecessors.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
-
-/// An error that stops the task that writes one partition's changes to a global index.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum IndexWriteError {
-    #[error("{0}")]
-    Refused(#[from] Refusal),
-    #[error("{0}")]
-    Session(#[from] SessionError),
-    #[error("the index has no partitions yet")]
-    NoReceivers,
-}
 
 struct IndexWriter<'a> {
     indexes: &'a Arc<GlobalIndexes>,

@@ -1,7 +1,7 @@
 //! CreateFunction, GetFunction, ListFunctions and DeleteFunction.
 
 use super::{
-    ChangeRequest, VersionView, ZipSource, code, configuration, get_concurrency, page, version, versions::sortable,
+    ChangeRequest, VersionView, ZipSource, code, configuration, get_concurrency, layers::sortable, page, version,
 };
 use crate::{
     api::{FunctionReference, LambdaError, generated::*, names::LATEST_PUBLISHED},

@@ -1,6 +1,6 @@
 //! The operations on layers, and the `Layers` member of a function's configuration.
 
-use super::{ZipSource, page, versions::sortable};
+use super::{ZipSource, page};
 use crate::{
     api::{LambdaError, LayerReference, generated::*, layer_arn, package::UNPACKED_BYTES_MAX},
     state::{FunctionLayer, LayerChange, LayerSpec, LayerVersion, Layers, UploadedCode},
@@ -178,6 +178,11 @@ pub fn list_layer_versions(
     let rows = versions.map(|version| (sortable(u64::MAX - version.number), list_item(&name, version, owner)));
     let (layer_versions, next_marker) = page(rows, input.marker, input.max_items);
     Ok(ListLayerVersionsResponse { layer_versions, next_marker })
+}
+
+/// Pads a number with zeros, so that the strings sort in numeric order.
+pub(super) fn sortable(number: u64) -> String {
+    format!("{number:020}")
 }
 
 #[cfg(test)]

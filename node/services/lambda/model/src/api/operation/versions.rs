@@ -1,6 +1,10 @@
 //! PublishVersion, ListVersionsByFunction, and the description of a function version in responses.
 
-use super::{ChangeRequest, layers::describe_function_layers, page, revision_text, version_text};
+use super::{
+    ChangeRequest,
+    layers::{describe_function_layers, sortable},
+    page, revision_text, version_text,
+};
 use crate::{
     api::{FunctionReference, LambdaError, function_arn, generated::*},
     state::{Function, FunctionChangeKind, FunctionVersion, LATEST, ResolvedQualifier},
@@ -35,11 +39,6 @@ pub fn list_versions(
     let (versions, next_marker) =
         page(all.map(|(key, view)| (key, view.describe_for_list(owner))), input.marker, input.max_items);
     ListVersionsByFunctionResponse { versions, next_marker }
-}
-
-/// Pads a number with zeros, so that the strings sort in numeric order.
-pub(super) fn sortable(number: u64) -> String {
-    format!("{number:020}")
 }
 
 /// One version of a function, with the context needed to describe it in a response.
