@@ -302,7 +302,7 @@ def test_restart_after_a_kill_does_not_deliver_disconnect_to_a_function_that_may
     cluster.nodes[0].start()
     cluster.nodes[0].wait_ready()
     wait_until(lambda: cluster.metric("stator_websocket_recovered_disconnects_total"), description="the recovery")
-    assert "discarded the $disconnect event" in cluster.nodes[0].log.read_text()
+    assert "discarded messages" in cluster.nodes[0].log.read_text()
 
 
 @pytest.mark.slow

@@ -1,8 +1,15 @@
 //! The traits that a service implements, and the list of services that a gateway serves.
 
 use crate::{
-    authentication::OpenSession, authorization::Peer, body::BODY_BYTES_MAX, gateway::Gateway, pipeline, pipeline::Call,
-    regions::Forwarder, reply_body::ReplyBody, request_id::RequestId, unauthenticated::ClientConnection,
+    authentication::OpenSession,
+    authorization::Peer,
+    body::BODY_BYTES_MAX,
+    gateway::Gateway,
+    pipeline::{self, Call},
+    regions::Forwarder,
+    reply_body::ReplyBody,
+    request_id::RequestId,
+    unauthenticated::ClientConnection,
 };
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Response, header, request};

@@ -94,7 +94,8 @@ impl FairPool {
     pub fn try_take(&self, holder: Holder, amount: usize) -> Option<Share> {
         let mut state = self.0.state.lock();
         let is_next = state.waiters(holder).is_none_or(|waiters| waiters.is_empty());
-        if is_next { self.grant(&mut state, holder, amount) } else { None }
+        let must_yield = state.held.contains_key(&holder) && self.has_excluded_waiter(&state);
+        if is_next && !must_yield { self.grant(&mut state, holder, amount) } else { None }
     }
 
     /// Waits for a share, without a deadline.
@@ -153,8 +154,23 @@ impl FairPool {
         state.used + amount <= self.0.limit && state.held.get(&holder).is_none_or(keeps_room)
     }
 
+    fn clamp(&self, amount: usize) -> usize {
+        amount.min(self.0.limit.div_ceil(2)).max(1)
+    }
+
+    /// Returns whether a resource that holds nothing waits for more than is free. Resources that hold something then
+    /// get no more, because their small requests would take each returned share before the large one fits.
+    fn has_excluded_waiter(&self, state: &State) -> bool {
+        let is_too_large =
+            |(amount, sender): &Waiter| !sender.is_closed() && state.used + self.clamp(*amount) > self.0.limit;
+        state
+            .waiting
+            .iter()
+            .any(|(holder, waiters)| !state.held.contains_key(holder) && waiters.front().is_some_and(is_too_large))
+    }
+
     fn grant(&self, state: &mut State, holder: Holder, amount: usize) -> Option<Share> {
-        let amount = amount.min(self.0.limit.div_ceil(2)).max(1);
+        let amount = self.clamp(amount);
         self.fits(state, holder, amount).then(|| {
             state.used += amount;
             *state.held.entry(holder).or_default() += amount;
@@ -172,9 +188,13 @@ impl FairPool {
     fn next_grant(&self) -> Option<(oneshot::Sender<Share>, Share)> {
         let mut state = self.0.state.lock();
         state.waiting.retain_mut(|(_, waiters)| remove_cancelled(waiters));
+        let must_yield = self.has_excluded_waiter(&state);
         let (turn, share) = (0..state.waiting.len()).find_map(|turn| {
             let (holder, waiters) = &state.waiting[turn];
             let (holder, amount) = (*holder, waiters.front()?.0);
+            if must_yield && state.held.contains_key(&holder) {
+                return None;
+            }
             Some((turn, self.grant(&mut state, holder, amount)?))
         })?;
         let (holder, mut waiters) = state.waiting.remove(turn).expect("the turn was just found");
@@ -247,6 +267,19 @@ mod tests {
         let pool = FairPool::new(100);
         let _large = pool.try_take(Holder::of("large"), 1_000).unwrap();
         assert!(pool.try_take(Holder::of("small"), 50).is_some());
+    }
+
+    #[test]
+    fn large_request_is_served_although_other_resources_keep_requesting_small_shares() {
+        let pool = FairPool::new(32);
+        let (mut first, _second) = (take_all(&pool, 0), take_all(&pool, 1));
+        let mut large = pool.take(Holder::of("large"), 16).boxed();
+        assert!((&mut large).now_or_never().is_none());
+        for _ in 0..8 {
+            first.pop();
+            first.extend(take_all(&pool, 0));
+        }
+        assert!(large.now_or_never().is_some());
     }
 
     #[test]

@@ -83,7 +83,15 @@ impl Targets {
         };
         let invalid =
             |one: Result<(), String>| one.map_err(|reason| Failure::new(ErrorCode::InvalidParameter, &reason));
-        self.settle(batch, route, sent.map(|sent| merge(results, sent.into_iter().map(invalid)))).await
+        let results = match sent {
+            Ok(sent) => Ok(merge(results, sent.into_iter().map(invalid))),
+            // A policy may decide each message differently, so the rest of the batch gets its own attempt.
+            Err(SendError::Denied(reason)) => {
+                Ok(merge(results, std::iter::repeat(Err(Failure::new(ErrorCode::NoPermissions, &reason)))))
+            }
+            Err(error) => Err(error),
+        };
+        self.settle(batch, route, results).await
     }
 
     /// Like [`deliver`](Targets::deliver), for a service that has sent the first deliveries itself.

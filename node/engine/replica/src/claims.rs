@@ -7,8 +7,7 @@
 //! exists, or from the marker of a snapshot installation.
 
 use crate::{
-    rows,
-    rows::ViewedRows,
+    rows::{self, ViewedRows},
     shared::{damaged, state_ranges},
     snapshot::remove_data,
     stored_partitions,

@@ -15,8 +15,7 @@ use crate::{
     request::Request,
     request_tokens::RequestTokens,
     resize::Retirement,
-    rows,
-    rows::ViewedRows,
+    rows::{self, ViewedRows},
     settings::Settings,
     watchers::Watchers,
 };

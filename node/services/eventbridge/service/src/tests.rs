@@ -17,7 +17,7 @@ use stator_eventbridge_model::{
 use stator_iam::{Document, Entity, EntityKind, Iam, IamChange, Metadata, Policies, Role, ServiceRole};
 use stator_item::Lineage;
 use stator_messages::{EntityId, Mode, retry::RetryPolicy};
-use stator_messaging::{AnyTarget, Envelope, Messaging, SendError, SendResults, Sender, Settings, Target as _};
+use stator_messaging::{AnyTarget, Envelope, Messaging, SendError, SendResults, Sender, Settings};
 use stator_testkit::simulate;
 use stator_testkit_nodes::{ACCOUNT_ID, TIMEOUT, TestNodes, wait_until};
 use std::{sync::Arc, time::Duration};
@@ -45,6 +45,9 @@ impl stator_messaging::AnyTarget for Queues {
         Box::pin(std::future::ready(match arn.rsplit(':').next().unwrap_or_default() {
             "full" => Err(SendError::Unavailable("the queue is full".to_owned())),
             "missing" => Err(SendError::NotFound),
+            "strict" if all.iter().all(|one| one.body.ends_with(br#""secret"}"#)) => {
+                Err(SendError::Denied("no".into()))
+            }
             name => {
                 let results = vec![Ok(()); all.len()];
                 self.0.lock().extend(all.into_iter().map(|envelope| (name.to_owned(), envelope)));
@@ -75,6 +78,11 @@ fn settings(pattern: Option<&str>, schedule: Option<&str>) -> RuleChange {
 
 impl Fixture {
     async fn start() -> Fixture {
+        Fixture::with_targets(&["sqs", "kinesis"]).await
+    }
+
+    /// Replaces the targets of these services by [`Queues`].
+    async fn with_targets(services: &'static [&'static str]) -> Fixture {
         stator_eventbridge_model::state::register();
         stator_iam::register();
         let queues = Arc::new(Queues::default());
@@ -82,9 +90,8 @@ impl Fixture {
         let nodes = TestNodes::start(3, move |jobs, registry| {
             let mut messaging =
                 Messaging::new(jobs, &Settings { policies_are_enforced: false, ..Settings::default() }, registry);
-            messaging.add_target("sqs", target.clone());
-            messaging.add_target("kinesis", target.clone());
             crate::start_jobs(jobs, &mut messaging, registry);
+            services.iter().for_each(|service| messaging.add_target(service, target.clone()));
             let router = Router::new(messaging.messages.clone());
             messaging.start(jobs, registry);
             router
@@ -227,6 +234,19 @@ fn event_that_would_go_to_a_third_bus_or_has_too_many_hops_ends_in_the_dead_lett
         fixture.put_events(0..1).await;
         assert_eq!(attribute(&fixture.received("dead", 1).await[0], "ERROR_CODE"), "LOOP_DETECTED");
         assert_eq!(fixture.nodes.metric("stator_messages_deliveries_total{kind=\"rule\",outcome=\"delivered\""), 1.0);
+    });
+}
+
+#[test]
+fn denial_of_the_first_events_of_a_batch_does_not_give_up_the_later_ones() {
+    simulate(4, async {
+        let fixture = Fixture::with_targets(&["events"]).await;
+        let target = Target { arn: "arn:aws:events:::strict".to_owned(), ..Target::default() };
+        fixture.put_rule(settings(PATTERN, None), vec![target]).await;
+        // The second event is refused before it is sent, so the first is sent alone.
+        let looping = NewEvent { is_forwarded: true, ..event(1, "{}") };
+        fixture.put(vec![event(0, r#""secret""#), looping, event(2, "{}")]).await;
+        assert_eq!(fixture.received("strict", 1).await[0].body, event(2, "{}").json);
     });
 }
 

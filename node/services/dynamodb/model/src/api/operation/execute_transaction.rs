@@ -4,8 +4,7 @@
 use super::{
     Operation, TableAction, Tables,
     execute_statement::STATEMENT,
-    model,
-    model::TableReference,
+    model::{self, TableReference},
     select::ItemSelect,
     statement::{BoundStatement, PARAMETERS},
     transact_write_items::{ITEMS_MAX, Outcome, reads_consumed},

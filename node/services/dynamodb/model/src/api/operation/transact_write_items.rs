@@ -5,8 +5,7 @@ use super::{
     condition_keys::Selection,
     expressions,
     expressions::{ExpressionAttributes, Grammar},
-    model,
-    model::TableReference,
+    model::{self, TableReference},
     transaction_items::{TransactionItems, check_size},
     update_item::refuse_key_changes,
 };
