@@ -225,7 +225,7 @@ fn bus_refuses_events_that_were_matched_with_an_outdated_catalog() {
 }
 
 #[test]
-fn event_that_would_go_to_a_third_bus_or_has_too_many_hops_ends_in_the_dead_letter_queue() {
+fn event_that_would_go_to_a_third_bus_ends_in_the_dead_letter_queue() {
     simulate(4, async {
         let fixture = Fixture::start().await;
         let arn = bus_arn(&owner(&fixture.router().messages.tables.catalog()), DEFAULT_BUS);

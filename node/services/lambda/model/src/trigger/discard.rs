@@ -61,7 +61,7 @@ pub struct DiscardedWindow {
     pub start_ms: u64,
     /// The JSON event of the tumbling window's final function call, which contains the window's state.
     pub event: Bytes,
-    /// Lambda's recursion depth: the number of successive function invocations that led to the window's records.
+    /// The chain of requests that led to the window's records.
     pub lineage: Lineage,
 }
 

@@ -56,7 +56,7 @@ impl<'c> TestStream<'c> {
         self.put_all(keys.map(|key| (key.to_owned(), key.to_owned(), 0))).await
     }
 
-    /// Puts records with these partition keys, data and hops, and returns their sequence numbers.
+    /// Puts records, each a partition key, data and a count of earlier invocations. Returns their sequence numbers.
     async fn put_all(self, records: impl IntoIterator<Item = (String, String, u8)>) -> Vec<String> {
         let new = |(partition_key, data, visits): (String, String, u8)| NewRecord {
             record: Record { partition_key, data: data.into() },

@@ -29,7 +29,7 @@ pub(super) struct Caller {
     pub executions: Arc<Executions>,
     pub identity: Arc<Identity>,
     pub role_arn: String,
-    /// The hops of the execution's tasks.
+    /// The chain of requests that led to the execution's tasks.
     pub lineage: Lineage,
     /// The time at which the execution times out.
     pub deadline_ms: u64,

@@ -15,7 +15,7 @@ pub enum Action {
         event: Bytes,
         /// The number of records in the payload.
         records: usize,
-        /// Lambda's recursion depth: the number of invocations that triggered one another, including this one.
+        /// The chain of requests that led to this invocation, by which a recursive loop is detected.
         lineage: Lineage,
     },
     /// Report discarded records to the on-failure destination, if any, and then call

@@ -109,7 +109,7 @@ fn stop_timeout_and_failure_of_a_branch_each_abort_the_child_that_the_parent_wai
 }
 
 #[test]
-fn workflow_that_starts_itself_ends_after_the_limit_of_hops_unless_it_waits() {
+fn workflow_that_starts_itself_ends_as_a_loop_unless_it_waits() {
     run(1, async |cluster| {
         let delay = json!({"Type": "Wait", "SecondsPath": "$.seconds"});
         let machine = cluster.create("child", chain([delay, start_child("", json!({"Input.$": "$"}))])).await;
