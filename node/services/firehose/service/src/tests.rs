@@ -534,3 +534,33 @@ fn records_that_expire_while_their_stream_is_paused_are_counted_once() {
         assert_eq!((fixture.discarded(), bucket.objects().len()), (0, 0));
     });
 }
+
+#[test]
+fn expired_record_is_counted_when_the_node_dies_after_it_wrote_the_later_ones() {
+    simulate(1, async {
+        let (mut fixture, id) = (Fixture::start(1).await, StreamId(7));
+        let (name, mode) = ("source".to_owned(), StreamMode::Provisioned);
+        fixture.change(StreamChange::Create(NewStream { name, id, mode, shard_count: Some(1), tags: [].into() })).await;
+        let source = fixture.messages().tables.catalog().section::<Streams>().stream_by_id(id).unwrap().clone();
+        let mut stream = DeliveryStream { is_paused: true, ..stream(1, "lake") };
+        stream.source = Source::Kinesis { stream_arn: source.arn.clone(), role_arn: String::new(), start: Vec::new() };
+        let bucket = fixture.create(&stream).await;
+        let put = async |messages: &Messages, data: &'static str| {
+            let record = Record { partition_key: "key".to_owned(), data: data.into() };
+            let records = vec![NewRecord { record, explicit_hash_key: None, lineage: Lineage::NONE }];
+            stator_kinesis_service::shards::put(messages, &source, records, messages.deadline(TIMEOUT)).await.unwrap();
+        };
+        put(fixture.messages(), "0").await;
+        fixture.nodes.set_clocks_ahead(direct_put::SETTINGS.retention_ms as i64 + 60_000);
+        fixture.nodes.restart(1).await;
+        put(fixture.messages(), "1").await;
+        bucket.set_fault(Fault::HangAfterWrite);
+        fixture.change(FirehoseChange::Update { id: 1, version: 1, destination: stream.destination.into() }).await;
+        bucket.wait_for_faults(1).await;
+        bucket.set_fault(Fault::None);
+        fixture.nodes.restart(1).await;
+        wait_until("the commit", async || fixture.metric("delivered_records_total") > 0.0).await;
+        assert_eq!((fixture.metric("delivered_records_total"), fixture.discarded()), (1.0, 1));
+        assert_eq!(bucket.wait_for_lines(1).await, texts(1..2));
+    });
+}
