@@ -22,7 +22,7 @@ use routes::Route;
 use serde_json::json;
 use stator_cluster::Node;
 use stator_lambda_model::state::{
-    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig, UploadedCode,
+    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, UploadedCode,
 };
 use stator_workloads::Counts;
 use std::{
@@ -174,21 +174,7 @@ pub(crate) fn arn(service: &str, name: &str) -> String {
 /// Creates a function directly in the catalog, because simulated nodes do not serve Lambda's API. Returns the node
 /// through which it did so.
 pub(crate) async fn create_function(api: &Api, name: &str) -> Result<Arc<Node>, String> {
-    let configuration = FunctionConfiguration {
-        runtime: "provided.al2023".to_owned(),
-        role: ROLE.to_owned(),
-        handler: "bootstrap".to_owned(),
-        description: String::new(),
-        timeout_s: 3,
-        memory_mb: 128,
-        ephemeral_mb: 512,
-        environment: None,
-        is_traced: false,
-        logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-        dead_letter: None,
-        layers: Vec::new(),
-        has_empty_environment: false,
-    };
+    let configuration = FunctionConfiguration::new("provided.al2023", ROLE, "bootstrap");
     let node = api.cluster.nodes().into_iter().find_map(|id| api.cluster.node(id)).ok_or("no node is up")?;
     let spec = FunctionSpec { name: name.to_owned(), configuration, is_arm: false, tags: BTreeMap::new() };
     let uploaded_ms = node.environment().clock.wall_ms();

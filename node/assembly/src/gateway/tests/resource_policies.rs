@@ -14,7 +14,7 @@ use stator_lambda_model::{
     api::SessionKey,
     state::{
         FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
-        LoggingConfig, UploadedCode,
+        UploadedCode,
     },
 };
 use stator_signer::Signer;
@@ -384,21 +384,8 @@ async fn local_http_connection_satisfies_aws_secure_transport_if_the_node_serves
 #[tokio::test]
 async fn function_is_authorized_as_a_session_of_its_role() {
     let (edge, mut root, _ada) = setup().await;
-    let configuration = FunctionConfiguration {
-        runtime: "python3.12".into(),
-        role: "arn:aws:iam::000000000000:role/service/reader".into(),
-        handler: "app.handle".into(),
-        description: String::new(),
-        timeout_s: 3,
-        memory_mb: 128,
-        ephemeral_mb: 512,
-        environment: None,
-        is_traced: false,
-        logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-        dead_letter: None,
-        layers: Vec::new(),
-        has_empty_environment: false,
-    };
+    let configuration =
+        FunctionConfiguration::new("python3.12", "arn:aws:iam::000000000000:role/service/reader", "app.handle");
     let spec = FunctionSpec { name: "orders".into(), configuration, is_arm: false, tags: BTreeMap::new() };
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: 1_000 };
     let kind = FunctionChangeKind::Create { spec: Box::new(spec), code, publish: false, code_bytes_max: None };

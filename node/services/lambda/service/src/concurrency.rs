@@ -70,8 +70,7 @@ mod tests {
     use super::*;
     use stator_catalog::{Change, ClusterIdentity, NodeInfo, Secret, Stamp};
     use stator_lambda_model::state::{
-        FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig,
-        UploadedCode,
+        FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, UploadedCode,
     };
 
     /// Builds the catalog of a cluster with `nodes` nodes and two functions: `f` has a reserved concurrency of
@@ -96,21 +95,7 @@ mod tests {
             Change::from(FunctionChange { function: name.into(), kind, revision: 0, expected_revision: None })
         };
         for name in ["f", "g"] {
-            let configuration = FunctionConfiguration {
-                runtime: "python3.12".into(),
-                role: String::new(),
-                handler: "app.handle".into(),
-                description: String::new(),
-                timeout_s: 3,
-                memory_mb: 128,
-                ephemeral_mb: 512,
-                environment: None,
-                is_traced: false,
-                logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-                dead_letter: None,
-                layers: Vec::new(),
-                has_empty_environment: false,
-            };
+            let configuration = FunctionConfiguration::new("python3.12", "", "app.handle");
             let spec = FunctionSpec { name: name.into(), configuration, is_arm: false, tags: BTreeMap::new() };
             let code = UploadedCode { code: FunctionCode { sha256: [0; 32], bytes: 1 }, uploaded_ms: 0 };
             let (spec, publish) = (Box::new(spec), false);

@@ -18,7 +18,7 @@ use stator_functions::{
 };
 use stator_lambda_model::state::{
     EventInvokeConfigUpdate, Function, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration,
-    FunctionSpec, LATEST, LambdaCatalog, LoggingConfig, UploadedCode,
+    FunctionSpec, LATEST, LambdaCatalog, UploadedCode,
 };
 use stator_messaging::{Envelope, Messaging, SendError, SendResults, Sender};
 use stator_objects::MemoryBuckets;
@@ -192,21 +192,8 @@ impl Cluster {
     }
 
     async fn create(&self, name: &str, dead_letter: Option<String>) {
-        let configuration = FunctionConfiguration {
-            runtime: "python3.12".into(),
-            role: ROLE.into(),
-            handler: "app.handle".into(),
-            description: String::new(),
-            timeout_s: 3,
-            memory_mb: 128,
-            ephemeral_mb: 512,
-            environment: None,
-            is_traced: false,
-            logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-            dead_letter,
-            layers: Vec::new(),
-            has_empty_environment: false,
-        };
+        let configuration =
+            FunctionConfiguration { dead_letter, ..FunctionConfiguration::new("python3.12", ROLE, "app.handle") };
         let spec = Box::new(FunctionSpec { name: name.into(), configuration, is_arm: false, tags: BTreeMap::new() });
         let uploaded_ms = self.functions().environment.clock.wall_ms();
         let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms };

@@ -19,7 +19,7 @@ use stator_dynamodb_model::api::Operation;
 use stator_item::Token;
 use stator_lambda_model::state::{
     FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LambdaCatalog,
-    LoggingConfig, MappingSettings, ProcessingResult, UploadedCode,
+    MappingSettings, ProcessingResult, UploadedCode,
 };
 use std::time::Duration;
 use tokio::time::sleep;
@@ -191,21 +191,7 @@ pub(in crate::scenarios) fn trigger_behind(seed: u64) -> ScenarioResult {
 
 /// Returns the catalog change that creates the function `name` with an execution role.
 fn function(name: &str, now_ms: u64) -> Change {
-    let configuration = FunctionConfiguration {
-        runtime: "python3.12".into(),
-        role: "arn:aws:iam::000000000000:role/reader".into(),
-        handler: "app.handle".into(),
-        description: String::new(),
-        timeout_s: 3,
-        memory_mb: 128,
-        ephemeral_mb: 512,
-        environment: None,
-        is_traced: false,
-        logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-        dead_letter: None,
-        layers: Vec::new(),
-        has_empty_environment: false,
-    };
+    let configuration = FunctionConfiguration::new("python3.12", "arn:aws:iam::000000000000:role/reader", "app.handle");
     let spec = Box::new(FunctionSpec { name: name.into(), configuration, is_arm: false, tags: [].into() });
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: now_ms };
     let kind = FunctionChangeKind::Create { spec, code, publish: false, code_bytes_max: None };

@@ -16,7 +16,7 @@ use stator_functions::{
     Deployment, Invocation, InvocationResult, Outcome, ProvisionedCount, ProvisionedTarget, RunError,
 };
 use stator_lambda_model::state::{
-    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, LoggingConfig, UploadedCode,
+    FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec, UploadedCode,
 };
 use stator_lambda_service::{FunctionRunner, FunctionsDeps, JobSettings};
 use stator_messaging::Messaging;
@@ -90,21 +90,8 @@ impl FunctionRunner for History {
 }
 
 fn create_function() -> Change {
-    let configuration = FunctionConfiguration {
-        runtime: "python3.12".into(),
-        role: format!("arn:aws:iam::{ACCOUNT_ID}:role/any"),
-        handler: "app.handle".into(),
-        description: String::new(),
-        timeout_s: 3,
-        memory_mb: 128,
-        ephemeral_mb: 512,
-        environment: None,
-        is_traced: false,
-        logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-        dead_letter: None,
-        layers: Vec::new(),
-        has_empty_environment: false,
-    };
+    let configuration =
+        FunctionConfiguration::new("python3.12", &format!("arn:aws:iam::{ACCOUNT_ID}:role/any"), "app.handle");
     let spec = Box::new(FunctionSpec { name: "f".into(), configuration, is_arm: false, tags: BTreeMap::new() });
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: 1_800_003_600_000 };
     let kind = FunctionChangeKind::Create { spec, code, publish: false, code_bytes_max: None };

@@ -36,7 +36,7 @@ pub struct FunctionCode {
 }
 
 /// A Lambda function's `LoggingConfig`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct LoggingConfig {
     /// Whether `LogFormat` is `JSON` instead of `Text`.
     pub is_json: bool,
@@ -79,6 +79,27 @@ pub struct FunctionConfiguration {
     /// Whether the function was created with an `Environment` without variables. `environment` is then `None`.
     #[serde(default)]
     pub has_empty_environment: bool,
+}
+
+impl FunctionConfiguration {
+    /// Returns a configuration with the defaults of Lambda's CreateFunction.
+    pub fn new(runtime: &str, role: &str, handler: &str) -> FunctionConfiguration {
+        FunctionConfiguration {
+            runtime: runtime.to_owned(),
+            role: role.to_owned(),
+            handler: handler.to_owned(),
+            description: String::new(),
+            timeout_s: 3,
+            memory_mb: 128,
+            ephemeral_mb: 512,
+            environment: None,
+            is_traced: false,
+            logging: LoggingConfig::default(),
+            dead_letter: None,
+            layers: Vec::new(),
+            has_empty_environment: false,
+        }
+    }
 }
 
 /// A version of a Lambda function. It is immutable once published.

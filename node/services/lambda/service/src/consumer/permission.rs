@@ -53,28 +53,14 @@ mod tests {
     };
     use stator_lambda_model::state::{
         EventSource, FunctionChange, FunctionChangeKind, FunctionCode, FunctionConfiguration, FunctionSpec,
-        LambdaCatalog, LoggingConfig, MappingChange, MappingSettings, UploadedCode,
+        LambdaCatalog, MappingChange, MappingSettings, UploadedCode,
     };
     use std::collections::BTreeMap;
 
     const ROLE: &str = "arn:aws:iam::000000000000:role/service/reader";
 
     fn function() -> Change {
-        let configuration = FunctionConfiguration {
-            runtime: "python3.12".into(),
-            role: ROLE.into(),
-            handler: "app.handle".into(),
-            description: String::new(),
-            timeout_s: 3,
-            memory_mb: 128,
-            ephemeral_mb: 512,
-            environment: None,
-            is_traced: false,
-            logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-            dead_letter: None,
-            layers: Vec::new(),
-            has_empty_environment: false,
-        };
+        let configuration = FunctionConfiguration::new("python3.12", ROLE, "app.handle");
         let spec = FunctionSpec { name: "orders".into(), configuration, is_arm: false, tags: BTreeMap::new() };
         let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: 1_000 };
         let kind = FunctionChangeKind::Create { spec: Box::new(spec), code, publish: false, code_bytes_max: None };

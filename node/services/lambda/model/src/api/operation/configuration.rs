@@ -21,9 +21,6 @@ const RETIRED_RUNTIME_PREFIXES: [&str; 6] = ["nodejs10", "nodejs12", "nodejs14",
 const TIMEOUT_S_MAX: u64 = 900;
 const MEMORY_MB_MAX: u64 = 10_240;
 const EPHEMERAL_MB_MAX: u64 = 10_240;
-const DEFAULT_TIMEOUT_S: u32 = 3;
-const DEFAULT_MEMORY_MB: u32 = 128;
-const DEFAULT_EPHEMERAL_MB: u32 = 512;
 /// Maximum size in bytes of a function's environment variables, written as a JSON object without white space.
 const ENVIRONMENT_BYTES_MAX: usize = 4_096;
 /// Environment variables that the runtime sets and that users may not override.
@@ -97,21 +94,19 @@ pub(super) fn complete(update: FunctionUpdate) -> Result<FunctionConfiguration, 
             "Runtime and Handler are mandatory parameters for functions created with deployment packages.",
         ));
     };
-    let logging = LoggingConfig { is_json: false, application_level: None, system_level: None, group: None };
+    let defaults = FunctionConfiguration::new(&runtime, &update.role.unwrap_or_default(), &handler);
     Ok(FunctionConfiguration {
-        runtime,
-        role: update.role.unwrap_or_default(),
-        handler,
         description: update.description.unwrap_or_default(),
-        timeout_s: update.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S),
-        memory_mb: update.memory_mb.unwrap_or(DEFAULT_MEMORY_MB),
-        ephemeral_mb: update.ephemeral_mb.unwrap_or(DEFAULT_EPHEMERAL_MB),
+        timeout_s: update.timeout_s.unwrap_or(defaults.timeout_s),
+        memory_mb: update.memory_mb.unwrap_or(defaults.memory_mb),
+        ephemeral_mb: update.ephemeral_mb.unwrap_or(defaults.ephemeral_mb),
         has_empty_environment: update.environment.as_ref().is_some_and(|variables| variables.0.is_empty()),
         environment: update.environment.filter(|variables| !variables.0.is_empty()),
         is_traced: update.is_traced.unwrap_or_default(),
-        logging: update.logging.unwrap_or(logging),
+        logging: update.logging.unwrap_or_default(),
         dead_letter: update.dead_letter.filter(|arn| !arn.is_empty()),
         layers: update.layers.unwrap_or_default(),
+        ..defaults
     })
 }
 

@@ -10,21 +10,7 @@ use super::*;
 use stator_aws::tags::TAGS_MAX;
 
 fn configuration() -> FunctionConfiguration {
-    FunctionConfiguration {
-        runtime: "python3.12".into(),
-        role: "arn:aws:iam::000000000000:role/r".into(),
-        handler: "app.handle".into(),
-        description: String::new(),
-        timeout_s: 3,
-        memory_mb: 128,
-        ephemeral_mb: 512,
-        environment: None,
-        is_traced: false,
-        logging: LoggingConfig { is_json: false, application_level: None, system_level: None, group: None },
-        dead_letter: None,
-        layers: Vec::new(),
-        has_empty_environment: false,
-    }
+    FunctionConfiguration::new("python3.12", "arn:aws:iam::000000000000:role/r", "app.handle")
 }
 
 fn code(number: u8, bytes: u64) -> UploadedCode {
