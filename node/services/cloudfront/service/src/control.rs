@@ -156,7 +156,7 @@ impl CloudFront {
 
     async fn test(&self, allowed: Allowed, test: &FunctionTest) -> Answer<rest::Response> {
         let engine = self.engine.get(allowed);
-        let (result, logs, duration) = match engine.run("(TestFunction)", &test.code, test.event.clone()).await {
+        let (result, logs, duration) = match engine.run("(TestFunction)", None, &test.code, test.event.clone()).await {
             Ok(output) => (Ok(output.result_json), output.logs, output.duration),
             Err(RunError::Function { message, logs, duration }) => (Err(message), logs, duration),
             Err(error @ RunError::Throttled) => return Err(Error::Throttled(error.to_string()).into()),

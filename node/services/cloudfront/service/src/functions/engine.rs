@@ -14,7 +14,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_environment::{Environment, FairPool, Holder};
-use std::{io, process::Stdio, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, process::Stdio, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
@@ -70,8 +70,10 @@ impl Engine {
     }
 
     /// Calls the function `handler` of `code` with an event. Returns within ten seconds, and is safe to cancel.
-    pub async fn run(&self, name: &str, code: &Bytes, event_json: Bytes) -> Result<Output, RunError> {
-        let reply = self.enqueue(name, code.clone(), event_json).await;
+    ///
+    /// `viewer` is the address that the event came from, or `None` for a test.
+    pub async fn run(&self, name: &str, viewer: Option<IpAddr>, code: &Bytes, event_json: Bytes) -> Reply {
+        let reply = self.enqueue(name, viewer, code.clone(), event_json).await;
         if let Ok(Output { duration, .. }) | Err(RunError::Function { duration, .. }) = &reply {
             self.metrics.cpu_seconds.observe(duration.as_secs_f64());
         }
@@ -83,9 +85,10 @@ impl Engine {
         reply
     }
 
-    async fn enqueue(&self, name: &str, code: Bytes, event_json: Bytes) -> Reply {
-        // New code gets a new count of overruns, so that a repair takes effect at once.
-        let (function, version) = (Holder::of(name), Holder::of(&(name, &code)));
+    async fn enqueue(&self, name: &str, viewer: Option<IpAddr>, code: Bytes, event_json: Bytes) -> Reply {
+        // New code gets a new count of overruns, so that a repair takes effect at once. So does each viewer, because
+        // a costly request must not get the others refused.
+        let (function, source) = (Holder::of(name), Holder::of(&(name, &code, viewer)));
         let bytes = code.len() + event_json.len();
         if bytes > PAYLOAD_BYTES_MAX {
             let message = format!("the code and the event exceed the limit of {PAYLOAD_BYTES_MAX} bytes");
@@ -98,7 +101,7 @@ impl Engine {
         // A separate task completes the exchange, so that a cancelled caller leaves no partial frame in the pipes.
         let exchange = async move {
             let (_turn, mut supervisor) = (turn, supervisor.lock().await);
-            let reply = supervisor.run_unless_throttled(version, &code, &event_json).await;
+            let reply = supervisor.run_unless_throttled(source, &code, &event_json).await;
             let has_failed = matches!(reply, Err(RunError::Unavailable(_)));
             let _ = sender.send(reply);
             if has_failed {
@@ -118,8 +121,8 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    async fn run_unless_throttled(&mut self, version: Holder, code: &[u8], event_json: &[u8]) -> Reply {
-        if self.overruns.is_throttled(version, self.environment.clock.elapsed()) {
+    async fn run_unless_throttled(&mut self, source: Holder, code: &[u8], event_json: &[u8]) -> Reply {
+        if self.overruns.is_throttled(source, self.environment.clock.elapsed()) {
             return Err(RunError::Throttled);
         }
         let reply = self.run(code, event_json).await;
@@ -129,7 +132,7 @@ impl Supervisor {
             Err(RunError::Unavailable(_)) => true,
             Ok(_) | Err(RunError::Throttled) => false,
         };
-        self.overruns.record(version, is_overrun, self.environment.clock.elapsed());
+        self.overruns.record(source, is_overrun, self.environment.clock.elapsed());
         reply
     }
 
@@ -183,7 +186,7 @@ mod tests {
     async fn run_with_a_full_queue_is_throttled() {
         let engine = Engine::new(Environment::system(), &mut Registry::default());
         let _queued = engine.queue_bytes.try_take(Holder::of("f"), QUEUE_BYTES_MAX);
-        assert!(matches!(engine.run("f", &Bytes::new(), Bytes::from("{}")).await, Err(RunError::Throttled)));
+        assert!(matches!(engine.run("f", None, &Bytes::new(), Bytes::from("{}")).await, Err(RunError::Throttled)));
         assert_eq!((engine.metrics.throttles.get(), engine.metrics.process_starts.get()), (1, 0));
     }
 }

@@ -107,7 +107,7 @@ impl Call<'_> {
         let stored = deps.gateway.tables.catalog().section::<Distributions>().function(name).cloned();
         let live = stored.as_ref().and_then(|stored| stored.live.as_ref());
         let live = live.ok_or_else(|| format!("{name} is not published"))?;
-        let (result, lines) = match deps.engine.run(name, &live.code, event).await {
+        let (result, lines) = match deps.engine.run(name, Some(self.context.viewer_ip), &live.code, event).await {
             Ok(output) => (Ok(output.result_json), output.logs),
             Err(RunError::Function { message, logs, .. }) => (Err(message), logs),
             Err(error) => (Err(error.to_string()), Vec::new()),
