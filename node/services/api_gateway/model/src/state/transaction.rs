@@ -90,13 +90,23 @@ impl Transaction {
     }
 
     /// Adds the parts that an export of `definition` contains to [`exported`](Transaction::exported).
-    pub(crate) fn add_export(&mut self, api: &Api, definition: &Definition, options: &ExportOptions) {
+    /// `stage` names the stage that serves the definition, if it is a deployed one.
+    pub(crate) fn add_export(
+        &mut self,
+        api: &Api,
+        stage: Option<&String>,
+        definition: &Definition,
+        options: &ExportOptions,
+    ) {
+        let deployment = stage.and_then(|name| api.stages.get(name)?.deployment_id.as_ref());
+        let source =
+            stage.map(|name| (Part::Stage, name)).into_iter().chain(deployment.map(|id| (Part::Deployment, id)));
         let routes = definition.routes.keys().map(|id| (Part::Route, id));
         let integrations =
             definition.integrations.keys().filter(|_| options.extensions).map(|id| (Part::Integration, id));
         let authorizers =
             definition.authorizers.keys().filter(|_| options.authorizers).map(|id| (Part::Authorizer, id));
-        for (part, id) in routes.chain(integrations).chain(authorizers) {
+        for (part, id) in source.chain(routes).chain(integrations).chain(authorizers) {
             self.exported.push((part.path(api.kind, &api.id, id), api.tags_of(part, id)));
         }
     }

@@ -1,7 +1,7 @@
 //! Deployments: the snapshots of a definition that stages serve.
 
 use crate::{
-    state::{Api, Deployment, Document, Transaction},
+    state::{Api, Deployment, Document, Part, Transaction},
     v1::{
         error::{Result, not_found, require},
         generated as wire,
@@ -50,11 +50,12 @@ pub fn create(
     Ok(output)
 }
 
-pub fn get(api: &Api, input: wire::GetDeploymentRequest) -> Result<wire::Deployment> {
+pub fn get(api: &Api, input: wire::GetDeploymentRequest, transaction: &Transaction) -> Result<wire::Deployment> {
     let deployment = api.deployments.get(&input.deployment_id).ok_or_else(|| not_found(DEPLOYMENT))?;
     let mut output = describe(&input.deployment_id, deployment);
     if input.embed.iter().flatten().any(|name| name == "apisummary") {
-        for route in deployment.definition.decode()?.routes.into_values() {
+        let routes = deployment.definition.decode()?.routes.into_iter();
+        for (_, route) in routes.filter(|(id, _)| transaction.may_show(api, Part::Route, id)) {
             let method = wire::MethodSnapshot {
                 api_key_required: Some(route.api_key_required),
                 authorization_type: AUTHORIZATION_TYPES.name(route.authorization),

@@ -138,7 +138,7 @@ fn read_api(
         operation, request, api;
         GetAuthorizer => output, authorizers::get();
         GetAuthorizers => output, authorizers::list(transaction);
-        GetDeployment => output, deployments::get();
+        GetDeployment => output, deployments::get(transaction);
         GetDeployments => output, deployments::list();
         GetGatewayResponse => output, gateway_responses::get();
         GetGatewayResponses => output, gateway_responses::list();

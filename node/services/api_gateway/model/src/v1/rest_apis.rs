@@ -155,7 +155,7 @@ pub fn export(
         authorizers: has("authorizers"),
         url: format!("{}/{}", transaction.endpoint(&api.id), input.stage_name),
     };
-    transaction.add_export(api, &definition, &options);
+    transaction.add_export(api, Some(&input.stage_name), &definition, &options);
     let suffix = if options.yaml { "yaml" } else { "json" };
     Ok(wire::ExportResponse {
         body: openapi::export(api, &definition, &options)?,

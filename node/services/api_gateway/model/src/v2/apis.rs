@@ -208,8 +208,8 @@ pub fn export(call: &mut Call<'_>) -> Result<Response> {
     ensure(input.export_version.is_none_or(|version| version == "1.0"), "ExportVersion must be 1.0.")?;
     ensure(["JSON", "YAML"].contains(&input.output_type.as_str()), "OutputType must be JSON or YAML.")?;
     let mut url = call.transaction.endpoint(&api.id);
-    if let Some(name) = input.stage_name {
-        let id = find::<Stage>(&mut api, &name)?.deployment_id.clone();
+    if let Some(name) = &input.stage_name {
+        let id = find::<Stage>(&mut api, name)?.deployment_id.clone();
         let id = id.ok_or_else(|| bad_request(format!("The stage {name} has no deployment. Deploy it first.")))?;
         api.definition = find::<Deployment>(&mut api, &id)?.definition.decode()?;
         if name != DEFAULT {
@@ -219,6 +219,6 @@ pub fn export(call: &mut Call<'_>) -> Result<Response> {
     let extensions = input.include_extensions != Some(false);
     let options =
         ExportOptions { swagger: false, yaml: input.output_type == "YAML", extensions, authorizers: extensions, url };
-    call.transaction.add_export(&api, &api.definition, &options);
+    call.transaction.add_export(&api, input.stage_name.as_ref(), &api.definition, &options);
     call.respond(wire::ExportApiResponse { body: openapi::export(&api, &api.definition, &options)? })
 }

@@ -4,8 +4,8 @@
 
 use super::{authorization::TagChanges, resource::ResourcePath};
 use stator_api_gateway_model::state::{
-    Api, ApiKind, ApiMapping, Apis, ControlError, Definition, Domain, NO_BASE_PATH, Part, PlanStage, Route, Stage,
-    StringMap, Transaction, Write,
+    Api, ApiKey, ApiKind, ApiMapping, Apis, ControlError, Definition, Domain, NO_BASE_PATH, Part, PlanStage, Route,
+    Stage, StringMap, Transaction, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,9 @@ impl Effects {
         }
         for write in writes {
             match write {
+                Write::Key { id, value: None } => effects.add_left_plans(id, None, snapshot),
                 Write::Key { id, value: Some(key) } => {
+                    effects.add_left_plans(id, Some(key), snapshot);
                     effects.add_tags(&format!("/apikeys/{id}"), snapshot.key(id).map(|old| &old.tags), &key.tags);
                     // The operations on a plan's keys return their values.
                     if snapshot.key(id).is_some_and(|old| !key.plans.is_subset(&old.plans)) {
@@ -60,6 +62,10 @@ impl Effects {
                         snapshot.plan(id).map(|old| &old.plan.tags),
                         &plan.tags,
                     );
+                    // Deleting a stage removes it from its plans.
+                    if let Some(old) = snapshot.plan(id).filter(|old| old.plan.stages != plan.stages) {
+                        effects.implied_requests.insert((format!("/usageplans/{id}"), "PATCH"), old.plan.tags.clone());
+                    }
                     // A plan admits its keys to its stages.
                     for PlanStage { api_id, stage, .. } in &plan.stages {
                         let mut known = snapshot.plan(id).into_iter().flat_map(|old| &old.plan.stages);
@@ -121,7 +127,9 @@ impl Effects {
         let route_creation = if api.kind == ApiKind::Rest { "PUT" } else { "POST" };
         let mut deployments = differences(&old.deployments, &new.deployments);
         // Old automatic deployments are removed without a request.
-        deployments.retain(|_, (existed, _)| !*existed);
+        deployments.retain(|id, _| !old.deployments.get(*id).is_some_and(|deployment| deployment.is_automatic));
+        self.add_resources(api, &before.resources, &after.resources);
+        self.add_removed_settings(old, new);
         for (part, creation, changed) in [
             (Part::Stage, "POST", differences(&old.stages, &new.stages)),
             (Part::Deployment, "POST", deployments),
@@ -139,6 +147,50 @@ impl Effects {
                 }
                 self.add_implied_request(path, exists, creation, tags);
             }
+        }
+    }
+
+    /// Adds the resources of a REST API that differ. The maps have each resource's full path by its id.
+    fn add_resources(&mut self, api: &Api, old: &StringMap, new: &StringMap) {
+        let ids = BTreeMap::from_iter(new.iter().map(|(id, path)| (path.as_str(), id)));
+        let path_of = |id: &str| format!("{}/resources/{id}", api.kind.path(&api.id));
+        for (id, exists) in differences(old, new) {
+            // The root comes and goes with its API.
+            let full = old.get(id).or(new.get(id)).filter(|full| *full != "/");
+            let Some((parent, _)) = full.and_then(|full| full.rsplit_once('/')) else { continue };
+            if let (true, _) = exists {
+                self.add_implied_request(path_of(id), exists, "POST", api.settings.tags.clone());
+            } else if let Some(parent) = ids.get(if parent.is_empty() { "/" } else { parent }) {
+                // CreateResource is a POST on the parent.
+                self.implied_requests.insert((path_of(parent), "POST"), api.settings.tags.clone());
+            }
+        }
+    }
+
+    /// Adds the removal of the settings that the second version of the control API deletes on a path of their own.
+    fn add_removed_settings(&mut self, old: &Api, new: &Api) {
+        if old.settings.cors.is_some() && new.settings.cors.is_none() {
+            let path = format!("{}/cors", old.kind.path(&old.id));
+            self.implied_requests.insert((path, "DELETE"), old.settings.tags.clone());
+        }
+        for (name, before) in old.stages.iter().filter(|_| old.kind != ApiKind::Rest) {
+            let (stage, after) = (Part::Stage.path(old.kind, &old.id, name), new.stages.get(name));
+            let has_lost_log = before.access_log.is_some() && after.is_none_or(|after| after.access_log.is_none());
+            let routes = before.route_settings.keys();
+            let routes = routes.filter(|key| after.is_none_or(|after| !after.route_settings.contains_key(*key)));
+            let routes = routes.map(|key| format!("routesettings/{}", key.replace('/', "%2F")));
+            for setting in has_lost_log.then(|| "accesslogsettings".to_owned()).into_iter().chain(routes) {
+                self.implied_requests.insert((format!("{stage}/{setting}"), "DELETE"), old.tags_of(Part::Stage, name));
+            }
+        }
+    }
+
+    /// Adds the requests that remove a key from the usage plans that it leaves.
+    fn add_left_plans(&mut self, id: &str, new: Option<&ApiKey>, apis: &Apis) {
+        let plans = apis.key(id).into_iter().flat_map(|old| &old.plans);
+        for plan in plans.filter(|plan| new.is_none_or(|new| !new.plans.contains(*plan))) {
+            let tags = apis.plan(plan).map(|stored| stored.plan.tags.clone()).unwrap_or_default();
+            self.implied_requests.insert((format!("/usageplans/{plan}/keys/{id}"), "DELETE"), tags);
         }
     }
 

@@ -11,7 +11,7 @@ use stator_lambda_model::state::FunctionUrl;
 const TEXT_CHARACTERS_MAX: usize = 512;
 
 /// Returns the `Stage` of `console/src/services/api_gateway/api.ts`. `origin` is `None` without a public listener.
-/// A route has no integration if `is_hidden` holds for the path and the tags of its integration.
+/// It leaves out the routes, integrations and authorizers for whose path and tags `is_hidden` holds.
 pub(super) fn describe(
     endpoint: &Endpoint,
     stage: &str,
@@ -38,7 +38,10 @@ fn describe_api(
     let (settings, stage) = (api.settings.decode()?, api.stages.get(stage).ok_or_else(not_found)?.decode()?);
     let deployment = stage.deployment_id.as_ref().and_then(|id| api.deployments.get(id));
     let mut definition = deployment.map(|deployment| deployment.definition.decode()).transpose()?.unwrap_or_default();
-    definition.integrations.retain(|id, _| !is_hidden(&Part::Integration.path(api.kind, &api.id, id), &settings.tags));
+    let may_show = |part: Part, id: &str| !is_hidden(&part.path(api.kind, &api.id, id), &settings.tags);
+    definition.routes.retain(|id, _| may_show(Part::Route, id));
+    definition.integrations.retain(|id, _| may_show(Part::Integration, id));
+    definition.authorizers.retain(|id, _| may_show(Part::Authorizer, id));
     let mut routes: Vec<&Route> = definition.routes.values().collect();
     routes.sort_by_key(|&route| (&route.path, &route.method));
     let routes: Vec<Value> = routes.into_iter().map(|route| describe_route(route, &definition)).collect();
