@@ -40,7 +40,7 @@ impl Cause {
     /// Returns whether the resource's owner has asked for the discard, by a deletion or by a queue's retention, or
     /// its receiver has caused it. An anonymous client must not be able to degrade the cluster's health.
     pub fn is_intended(&self) -> bool {
-        matches!(&*self.reason, "deleted" | "slow_client") || self.kind == "queue" && self.reason == "expired"
+        matches!(&*self.reason, "deleted" | "late" | "slow_client") || self.kind == "queue" && self.reason == "expired"
     }
 }
 

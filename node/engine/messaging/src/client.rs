@@ -158,6 +158,15 @@ impl Messages {
         self.environment.discard(source, "deleted", count, &"they were waiting when their resource was deleted");
     }
 
+    /// Counts the runs that a late timer has skipped. `is_full` means that it was late for lack of room.
+    pub fn report_skipped(&self, source: (&'static str, &str), count: u64, is_full: bool) {
+        if is_full {
+            self.environment.discard(source, "full", count, &"there was no room for these runs");
+        } else {
+            self.environment.discard(source, "late", count, &"a late timer runs once for all runs that it has missed");
+        }
+    }
+
     /// Reads an entity's header and the state rows with these names. Returns `None` if it has no header.
     pub async fn read(
         &self,

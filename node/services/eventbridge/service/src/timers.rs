@@ -125,13 +125,8 @@ impl ScheduledRules {
             });
         }
         messages.commit(batch.entity, commit, by).await?;
-        if skipped > 0 {
-            metrics.skipped_runs.inc_by(skipped);
-            tracing::warn!(rule = name, skipped, "a scheduled rule ran late, and has skipped the runs since");
-        }
-        if batch.was_full() {
-            messages.environment.discard(("rule", name), "full", skipped, &"there was no room for these runs");
-        }
+        metrics.skipped_runs.inc_by(skipped);
+        messages.report_skipped(("rule", name), skipped, batch.was_full());
         Ok(Vec::new())
     }
 }
@@ -160,23 +155,25 @@ impl Job for TimerController {
         let catalog = messages.tables.fresh(by).await.ok_or(NO_CATALOG)?;
         let row = state.as_ref().and_then(|state| state.states.first()?.as_deref());
         let old: Option<Timer> = row.map(decode).transpose()?;
+        // The old expression is gone, so all runs that its timer has missed count as one.
+        let now_ms = messages.environment.clock.wall_ms();
+        let due = u64::from(old.as_ref().and_then(|old| old.next).is_some_and(|(run_ms, _)| run_ms <= now_ms));
         match catalog.section::<Buses>().bus(DEFAULT_BUS).and_then(|bus| bus.rule_with_id(id)) {
             None => {
                 messages.delete(entity, by).await?;
                 let live = state.filter(|state| state.header.deleted_ms.is_none());
                 let timers = u64::from(old.is_some_and(|old| old.next.is_some()));
-                let events = live.map_or(0, |state| state.header.counts.pushed.saturating_sub(timers));
+                let events = live.map_or(0, |state| state.header.counts.pushed.saturating_sub(timers) + due);
                 messages.report_deleted((BUS.name, DEFAULT_BUS), events);
             }
             Some((_, rule)) if old.as_ref().is_some_and(|old| old.version == rule.timer_version) => {}
             Some((_, rule)) => {
-                let (header, now_ms) =
-                    (state.as_ref().map(|state| &state.header), messages.environment.clock.wall_ms());
-                let mut commit = set_timer(header, rule, 0, now_ms);
+                let mut commit = set_timer(state.as_ref().map(|state| &state.header), rule, 0, now_ms);
                 commit
                     .cancellations
                     .extend(old.and_then(|old| old.next).map(|(_, number)| DeliveryId { mode: Mode::Push, number }));
                 messages.commit(entity, commit, by).await?;
+                messages.report_deleted((BUS.name, DEFAULT_BUS), due);
             }
         }
         messages.tables.change(BusChange::TimerUpdated { rule: id, version }.into(), by).await?;

@@ -89,7 +89,7 @@ pub(crate) async fn create(messages: &Messages, new: &Schedule, by: Deadline) ->
         Some(_) => Err(StoreError::Exists(new.name.clone())),
         None => Ok(Some(Commit { create: Some(SETTINGS), ..put(old, new)? })),
     };
-    modify(messages, entity(new.group_id, &new.name), plan, by).await
+    modify(messages, entity(new.group_id, &new.name), plan, by).await.map(drop)
 }
 
 pub(crate) async fn update(messages: &Messages, new: &Schedule, by: Deadline) -> Result<(), StoreError> {
@@ -98,13 +98,18 @@ pub(crate) async fn update(messages: &Messages, new: &Schedule, by: Deadline) ->
         let (created_ms, client_token) = (existing.created_ms, existing.client_token.clone());
         put(old, &Schedule { created_ms, client_token, ..new.clone() }).map(Some)
     };
-    modify(messages, entity(new.group_id, &new.name), plan, by).await
+    let old = modify(messages, entity(new.group_id, &new.name), plan, by).await?;
+    if old.schedule.as_ref().is_some_and(|existing| existing.timing != new.timing) {
+        let runs = old.due_runs(messages.environment.clock.wall_ms());
+        messages.report_deleted((SCHEDULE.name, &format!("{}/{}", new.group, new.name)), runs);
+    }
+    Ok(())
 }
 
 pub(crate) async fn delete(messages: &Messages, group_id: u64, name: &str, by: Deadline) -> Result<(), StoreError> {
     let not_found = || StoreError::NotFound(name.to_owned());
     let plan = |old: &Snapshot| old.schedule.as_ref().map(|_| Some(old.delete())).ok_or_else(not_found);
-    modify(messages, entity(group_id, name), plan, by).await
+    modify(messages, entity(group_id, name), plan, by).await.map(drop)
 }
 
 /// Commits a change of `old`. If that deletes the schedule, reports its undelivered runs.
@@ -117,7 +122,8 @@ pub(crate) async fn commit(
     let deleted = old.schedule.as_ref().filter(|_| new.delete);
     messages.commit(old.entity, new, by).await?;
     if let Some(Schedule { group, name, .. }) = deleted {
-        let runs = old.deliveries.saturating_sub(old.progress.timer.is_some().into());
+        let stored = old.deliveries.saturating_sub(old.progress.timer.is_some().into());
+        let runs = stored + old.due_runs(messages.environment.clock.wall_ms());
         messages.report_deleted((SCHEDULE.name, &format!("{group}/{name}")), runs);
     }
     Ok(())
@@ -141,20 +147,21 @@ fn put(old: &Snapshot, new: &Schedule) -> Result<Commit, StoreError> {
     Ok(Commit { priority: Priority::Start, ..commit })
 }
 
+/// Commits the change that `plan` makes of the current state, and returns that state.
 async fn modify(
     messages: &Messages,
     entity: EntityId,
     plan: impl Fn(&Snapshot) -> Result<Option<Commit>, StoreError>,
     by: Deadline,
-) -> Result<(), StoreError> {
+) -> Result<Snapshot, StoreError> {
     let mut delay = CONFLICT_BACKOFF.min;
     loop {
         let old = read(messages, entity, by).await?;
-        let Some(planned) = plan(&old)? else { return Ok(()) };
+        let Some(planned) = plan(&old)? else { return Ok(old) };
         match commit(messages, &old, planned, by).await {
             Err(MessagesError::Refused(Refusal::Conflict | Refusal::NoSuchEntity))
                 if messages.deadline(delay).0 < by.0 => {}
-            committed => return Ok(committed?),
+            committed => return Ok(committed.map(|()| old)?),
         }
         messages.environment.sleep(delay).await;
         delay = CONFLICT_BACKOFF.after(delay);

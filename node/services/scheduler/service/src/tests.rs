@@ -353,3 +353,15 @@ fn runs_that_a_full_schedule_skips_are_counted_as_discarded() {
         assert_eq!(of_full.map(|(_, total)| total.count).sum::<u64>(), 2);
     });
 }
+
+#[test]
+fn due_runs_are_those_from_the_next_run_until_now() {
+    simulate(5, async {
+        let fixture = Fixture::start().await;
+        fixture.create(&fixture.schedule("rate(1 minute)", "q")).await;
+        fixture.runs_after(5).await;
+        let snapshot = fixture.read().await;
+        let next_ms = snapshot.progress.next_run_ms.expect("a next run");
+        assert_eq!([next_ms - 1, next_ms, next_ms + 130_000].map(|now_ms| snapshot.due_runs(now_ms)), [0, 1, 3]);
+    });
+}

@@ -121,20 +121,19 @@ impl Schedules {
         }
         let by = self.messages.deadline(TIMEOUT);
         let mut skipped = runs.count(run_ms, reached_ms);
-        let mut discarded = if batch.was_full() { skipped } else { 0 };
+        let mut is_full = batch.was_full();
         match self.messages.commit(old.entity, commit, by).await {
             // Earlier runs are still waiting for the target. Skip this one, unless it is the last.
             Err(MessagesError::Refused(Refusal::Full)) if progress.next_run_ms.is_some() => {
                 self.messages.commit(old.entity, without_run, by).await?;
-                (skipped, discarded) = (skipped + 1, discarded + 1);
+                (skipped, is_full) = (skipped + 1, true);
             }
             committed => _ = committed?,
         }
         if skipped > 0 {
             self.metrics.skipped_runs.inc_by(skipped);
-            tracing::warn!(schedule = run.schedule_arn, skipped, "a late or full schedule has skipped runs");
             let name = format!("{}/{}", schedule.group, schedule.name);
-            environment.discard((SCHEDULE.name, &name), "full", discarded, &"there was no room for these runs");
+            self.messages.report_skipped((SCHEDULE.name, &name), skipped, is_full);
         }
         Ok(Vec::new())
     }
