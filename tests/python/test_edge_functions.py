@@ -1,6 +1,7 @@
 """Requests to distributions: behaviors, forwarding, and the hooks of CloudFront Functions and Lambda@Edge."""
 
 import contextlib
+import http.client
 import select
 import signal
 import socket
@@ -183,6 +184,17 @@ def test_cloudfront_function_answers_while_events_of_a_looping_function_wait(web
         clusters.wait_until(lambda: answered.poll(0), description="the first run of the looping function")
         assert healthy.get().status == 204
         assert len(answered.poll(0)) < len(viewers) / 2
+
+
+def test_overruns_of_one_viewer_do_not_throttle_the_function_for_another(web_node, server):
+    code = "while (event.request.uri == '/loop'); return {statusCode: 204};"
+    site = Distribution(web_node, server.url, **javascript(web_node, code))
+    for _ in range(11):
+        viewer = http.client.HTTPConnection(web_node.nodes[0].web, timeout=30, source_address=("127.0.0.2", 0))
+        with contextlib.closing(viewer):
+            viewer.request("GET", "/loop", headers={"Host": urllib.parse.urlsplit(site.url).netloc})
+            assert viewer.getresponse().status == 503
+    assert site.get().status == 204
 
 
 def test_no_spelling_of_a_path_avoids_its_function(web_node, server):

@@ -9,7 +9,7 @@ from cluster import wait_until
 from conftest import create_table
 from iam import allow, create_role, create_user, denied, deny, iam_client, policy, trust_policy, unique
 from refusals import refused
-from web import ACCOUNT, GATEWAY_TRUST, Function, RestApi, WebSocketApi, connect
+from web import ACCOUNT, GATEWAY_TRUST, Function, HttpApi, RestApi, WebSocketApi, connect, create_log_group
 
 STREAM = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}}
 
@@ -160,6 +160,66 @@ def test_import_cannot_change_tags_if_tagging_is_denied(web_node):
     user.client("apigateway").put_rest_api(restApiId=api.id, mode="merge", body=document("live"))
     with denied("/tags/"):
         user.client("apigateway").put_rest_api(restApiId=api.id, mode="merge", body=document("test"))
+
+
+def denied_on_path(cluster, method, path, service="apigateway"):
+    """Returns a client that may do everything except the requests with this method on this path."""
+    statement = deny(f"apigateway:{method}", f"arn:aws:apigateway:*::{path}")
+    return create_user(cluster, allow("*"), statement).client(service)
+
+
+def test_deny_on_a_resource_or_deployment_stops_the_changes_of_its_parent(web_node):
+    api = RestApi(web_node).mock("GET /parent/child").deploy()
+    child = f"/restapis/{api.id}/resources/{api.resource('/parent/child')}"
+    with denied(child):
+        denied_on_path(web_node, "DELETE", child).delete_resource(restApiId=api.id, resourceId=api.resource("/parent"))
+    with denied("/deployments/"):
+        denied_on_path(web_node, "DELETE", "/restapis/*/deployments/*").delete_rest_api(restApiId=api.id)
+    paths = {"/new": {"get": {"x-amazon-apigateway-integration": {"type": "mock"}}}}
+    document = json.dumps({"openapi": "3.0.1", "info": {"title": "shop", "version": "1"}, "paths": paths})
+    with denied(f"/resources/{api.resource('/')}"):
+        client = denied_on_path(web_node, "POST", "/restapis/*/resources/*")
+        client.put_rest_api(restApiId=api.id, mode="merge", body=document)
+
+
+def test_deny_on_the_keys_or_stages_of_a_usage_plan_stops_their_deletion(web_node):
+    api = RestApi(web_node).mock("GET /").deploy()
+    plan = api.client.create_usage_plan(name="plan", apiStages=[{"apiId": api.id, "stage": "live"}])["id"]
+    key = api.client.create_api_key(name="key")["id"]
+    api.client.create_usage_plan_key(usagePlanId=plan, keyId=key, keyType="API_KEY")
+    with denied(f"/keys/{key}"):
+        denied_on_path(web_node, "DELETE", f"/usageplans/{plan}/keys/*").delete_api_key(apiKey=key)
+    with denied(f"/usageplans/{plan}"):
+        denied_on_path(web_node, "PATCH", f"/usageplans/{plan}").delete_stage(restApiId=api.id, stageName="live")
+
+
+def test_deny_on_an_access_log_or_cors_stops_the_updates_that_remove_it(web_node):
+    api = HttpApi(web_node, CorsConfiguration={"AllowOrigins": ["https://shop.example"]})
+    log = {"DestinationArn": create_log_group(web_node)[1], "Format": "$context.requestId"}
+    api.call("create_stage", StageName="live", AccessLogSettings=log)
+    with denied("/accesslogsettings"):
+        client = denied_on_path(web_node, "DELETE", "/apis/*/accesslogsettings", "apigatewayv2")
+        client.update_stage(ApiId=api.id, StageName="live", AccessLogSettings={})
+    document = json.dumps({"openapi": "3.0.1", "info": {"title": "shop", "version": "1"}, "paths": {}})
+    with denied("/cors"):
+        denied_on_path(web_node, "DELETE", "/apis/*/cors", "apigatewayv2").reimport_api(ApiId=api.id, Body=document)
+
+
+def test_summary_of_a_deployment_leaves_out_a_denied_method(web_node):
+    api = RestApi(web_node).mock("GET /open").mock("GET /hidden")
+    client = denied_on_path(web_node, "GET", f"/restapis/{api.id}/resources/{api.resource('/hidden')}/*")
+    deployment = api.call("create_deployment")["id"]
+    summary = client.get_deployment(restApiId=api.id, deploymentId=deployment, embed=["apisummary"])["apiSummary"]
+    assert [*summary] == ["/open"]
+
+
+def test_export_of_a_denied_stage_is_refused(web_node):
+    api = HttpApi(web_node)
+    api.call("create_route", RouteKey="GET /")
+    client = denied_on_path(web_node, "GET", f"/apis/{api.id}/stages/*", "apigatewayv2")
+    client.export_api(ApiId=api.id, Specification="OAS30", OutputType="JSON")
+    with denied("/stages/"):
+        client.export_api(ApiId=api.id, Specification="OAS30", OutputType="JSON", StageName="$default")
 
 
 def test_lists_leave_out_the_environment_of_a_denied_function(web_node):

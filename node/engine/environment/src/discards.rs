@@ -38,7 +38,7 @@ impl Cause {
     }
 
     /// Returns whether the resource's owner has asked for the discard, by a deletion or by a queue's retention, or
-    /// its receiver has caused it. An anonymous client must not be able to degrade the cluster's health.
+    /// its receiver or a past outage has caused it. An anonymous client must not be able to degrade the health.
     pub fn is_intended(&self) -> bool {
         matches!(&*self.reason, "deleted" | "late" | "slow_client") || self.kind == "queue" && self.reason == "expired"
     }

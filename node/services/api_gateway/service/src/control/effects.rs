@@ -178,7 +178,7 @@ impl Effects {
             let has_lost_log = before.access_log.is_some() && after.is_none_or(|after| after.access_log.is_none());
             let routes = before.route_settings.keys();
             let routes = routes.filter(|key| after.is_none_or(|after| !after.route_settings.contains_key(*key)));
-            let routes = routes.map(|key| format!("routesettings/{}", key.replace('/', "%2F")));
+            let routes = routes.map(|key| format!("routesettings/{}", key.replace('%', "%25").replace('/', "%2F")));
             for setting in has_lost_log.then(|| "accesslogsettings".to_owned()).into_iter().chain(routes) {
                 self.implied_requests.insert((format!("{stage}/{setting}"), "DELETE"), old.tags_of(Part::Stage, name));
             }
