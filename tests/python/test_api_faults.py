@@ -144,7 +144,7 @@ def test_parallel_changes_through_different_nodes_all_take_effect(three_nodes):
 
 @pytest.mark.serial
 def test_200_parallel_requests_to_a_function_with_room_for_five_all_succeed(start):
-    cluster = start(1, "--functions-memory", "640MiB")
+    cluster = start(1, "--functions-memory", "1280MiB")
     function, barrier = Function(cluster, MemorySize=128), threading.Barrier(200)
     api = HttpApi(cluster, Target=function.arn)
 

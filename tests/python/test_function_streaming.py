@@ -119,6 +119,21 @@ def test_burst_waits_for_an_instance_but_reserved_concurrency_is_refused_at_once
     assert queued(node) == 0
 
 
+def test_function_runs_at_once_while_a_slow_one_has_a_backlog(node, functions):
+    slow, other = create(functions, "slow", WAITS, MemorySize=256), create(functions, "other", ECHO, MemorySize=256)
+    clients = [lambda_client(node) for _ in range(5)]
+    with concurrent.futures.ThreadPoolExecutor(5) as threads:
+        calls = [threads.submit(client.invoke, FunctionName=slow, Payload='"slow"') for client in clients]
+        try:
+            started = 'stator_functions_cold_starts_total{function="slow"}'
+            wait_until(lambda: node.metric(started) + queued(node) == 5)
+            assert queued(node) == 3, "a function must leave half of the memory"
+            assert "FunctionError" not in functions.invoke(FunctionName=other, Payload="{}")
+        finally:
+            create_table(node.client(), "slow")
+        assert [call.result()["Payload"].read() for call in calls] == [b'"slow"'] * 5
+
+
 def test_event_waits_for_an_instance_of_a_full_node(node, functions):
     name = create(functions, "turns", WAITS)
     with concurrent.futures.ThreadPoolExecutor(1) as threads:

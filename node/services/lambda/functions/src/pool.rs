@@ -3,10 +3,13 @@
 //! Invariant: every instance that may have processes holds a lease, which is released only after the processes are
 //! gone. The number of leases and their total memory stay within the limits. The only exception is an instance larger
 //! than the memory limit, which runs alone.
+//!
+//! An invocation may keep its instance for 15 minutes, so taking turns is not enough. It first takes a share of the
+//! pool, which leaves room for the other functions.
 
 use crate::{deployment::RunError, instance::Instance, metrics::Metrics};
 use parking_lot::Mutex;
-use stator_environment::Environment;
+use stator_environment::{Environment, FairPool};
 use std::{
     collections::{HashMap, VecDeque},
     sync::{
@@ -80,6 +83,9 @@ pub(crate) struct Pool {
     freed: Notify,
     /// Notified when an instance becomes idle or exits, and when the pool closes.
     pub available: Notify,
+    /// The busy on-demand instances by function, and all provisioned ones, in units of [`Pool::share_size`]. A holder
+    /// without a share always gets one, because the leases enforce the limits.
+    pub shares: FairPool,
     environment: Environment,
     metrics: Arc<Metrics>,
     instances_max: usize,
@@ -92,11 +98,17 @@ impl Pool {
             state: Mutex::default(),
             freed: Notify::new(),
             available: Notify::new(),
+            shares: FairPool::with_limit(memory_max_mb as usize, usize::MAX / 2),
             environment,
             metrics,
             instances_max,
             memory_max_mb,
         }
+    }
+
+    /// Returns the memory of an instance in MiB, raised for a small one so that the shares also divide the instances.
+    pub fn share_size(&self, memory_mb: u64) -> usize {
+        memory_mb.max(self.memory_max_mb / self.instances_max as u64) as usize
     }
 
     // Never drop an instance while the pool is locked: that may release the instance's reserved capacity, which locks

@@ -14,7 +14,7 @@ use crate::{
     starter::StartingInstance,
 };
 use parking_lot::Mutex;
-use stator_environment::{Backoff, Holder};
+use stator_environment::{Backoff, Holder, Share};
 use std::{
     collections::HashMap,
     sync::{Arc, Weak},
@@ -97,6 +97,8 @@ struct InstanceSet {
     size: usize,
     /// The memory of one instance, in MiB.
     memory_mb: u64,
+    /// Keeps the instances out of the part of the pool that on-demand invocations divide.
+    share: Option<Share>,
     ready: Vec<InstanceHandle>,
     starting: usize,
     /// The number of consecutive failed starts.
@@ -110,6 +112,7 @@ impl InstanceSet {
     /// Forgets the instances that have exited, and retires those beyond `size`.
     fn resize(&mut self, size: usize) {
         self.size = size;
+        self.share.take_if(|_| size == 0);
         self.ready.retain(InstanceHandle::is_running);
         let kept = size.min(self.ready.len());
         self.ready.drain(kept..).for_each(|handle| handle.retire());
@@ -182,6 +185,10 @@ impl RunnerInner {
             (memory_left_mb, instances_left) = (memory_left_mb - size * memory_mb, instances_left - size);
             let mut set = obsolete.remove(&key).unwrap_or_default();
             set.memory_mb = memory_mb;
+            if set.size as u64 != size {
+                let amount = size as usize * self.pool.share_size(memory_mb);
+                set.share = self.pool.shares.try_take(Holder::of(&(&key, size)), amount);
+            }
             set.resize(size as usize);
             let count = set.missing(now).min(starts_left);
             (set.starting, starts_left) = (set.starting + count, starts_left - count);
@@ -245,7 +252,7 @@ impl RunnerInner {
                 let deadline = self.environment.clock.elapsed() + WAIT_TIMEOUT;
                 let options = WaitOptions { deadline, cancelled: CancellationToken::new(), is_background: true };
                 let function = Holder::of(&deployment.function_id);
-                self.queue.wait(&options, (function, 0), &self.pool.available, reserve, || None).await?
+                self.queue.wait(&options, (function, 0), &self.pool.available, async {}, reserve, || None).await?
             }
             reserved => reserved?,
         };

@@ -1,6 +1,6 @@
-//! The queue in which invocations wait for an instance while the node is full.
+//! The queue in which invocations wait for an instance while the node is full or their function has its share.
 //!
-//! Only the first invocation in the queue asks the pool for an instance, so small functions cannot starve a large one.
+//! Only the first invocation with a share asks the pool for an instance, so small functions cannot starve a large one.
 //! Synchronous and background invocations are two classes that take turns, so neither starves the other. Within a
 //! class, functions take turns, and the invocations of each start in order of arrival.
 
@@ -23,6 +23,8 @@ pub(crate) struct WaitQueue {
 }
 
 struct Class {
+    /// Held by each function's next invocation. Only that waits for a share, so the classes alternate there too.
+    next_of_function: FairPool,
     /// Held by the class's next invocation.
     turn: FairPool,
     invocations: FairPool,
@@ -42,6 +44,7 @@ struct Entry<'q> {
 impl WaitQueue {
     pub fn new(settings: &RunnerSettings, environment: Environment, metrics: Arc<Metrics>) -> WaitQueue {
         let [synchronous, background] = [(); 2].map(|()| Class {
+            next_of_function: FairPool::with_limit(0, usize::MAX / 2),
             turn: FairPool::taking_turns(1),
             invocations: FairPool::new(2 * settings.queued_max),
             bytes: FairPool::new(2 * settings.queued_bytes_max),
@@ -57,9 +60,9 @@ impl WaitQueue {
         self.len() == 0
     }
 
-    /// Queues an invocation whose payload has `bytes` bytes. Once it is the first, calls `acquire`, and again after
-    /// each notification of `available`, until the result is not [`RunError::NoCapacity`]. Until it is the first, calls
-    /// `take_provisioned` instead, because the invocations of other functions cannot use a provisioned instance.
+    /// Queues an invocation whose payload has `bytes` bytes. Once `share` is ready and it is the first, calls
+    /// `acquire`, and again after each notification of `available`, until the result is not [`RunError::NoCapacity`].
+    /// Until then, calls `take_provisioned` instead, because other functions cannot use a provisioned instance.
     ///
     /// # Errors
     /// `NoCapacity` if the function has its share of the class, the deadline passes or the wait is cancelled.
@@ -68,6 +71,7 @@ impl WaitQueue {
         options: &WaitOptions,
         (function, bytes): (Holder, usize),
         available: &Notify,
+        share: impl Future<Output = ()>,
         acquire: impl Fn() -> F,
         take_provisioned: impl Fn() -> Option<T>,
     ) -> Result<T, RunError> {
@@ -75,8 +79,10 @@ impl WaitQueue {
         let mut entry = self.enter(class, function, bytes).ok_or(RunError::NoCapacity)?;
         let waiting = async {
             let mut locking = pin!(async {
+                let next = class.next_of_function.take(function, 1).await;
+                share.await;
                 let turn = class.turn.take(function, 1).await;
-                (self.first.lock().await, turn)
+                (self.first.lock().await, turn, next)
             });
             let _first = loop {
                 let notified = available.notified();
@@ -171,7 +177,8 @@ mod tests {
 
         async fn wait_as(&self, function: &str, options: &WaitOptions, bytes: usize) -> Option<u32> {
             let acquire = || std::future::ready(self.free.lock().pop().ok_or(RunError::NoCapacity));
-            self.queue.wait(options, (Holder::of(function), bytes), &self.available, acquire, || None).await.ok()
+            let entry = (Holder::of(function), bytes);
+            self.queue.wait(options, entry, &self.available, async {}, acquire, || None).await.ok()
         }
 
         fn release(&self, instance: u32) {
@@ -228,7 +235,7 @@ mod tests {
         let mut waits = ["f", "f", "f", "g"].map(|function| Box::pin(fixture.wait_as(function, &options, 1)));
         assert!(waits.iter_mut().all(|wait| poll(&mut wait.as_mut()).is_pending()));
         assert_eq!(poll(&mut pin!(fixture.wait(&options, 1))), Poll::Ready(None));
-        for (instance, at) in [(1, 0), (2, 1), (3, 3), (4, 2)] {
+        for (instance, at) in [(1, 0), (2, 3), (3, 1), (4, 2)] {
             fixture.release(instance);
             assert_eq!(poll(&mut waits[at].as_mut()), Poll::Ready(Some(instance)));
         }
@@ -240,7 +247,7 @@ mod tests {
         let (options, full) = (fixture.options(3_600), || std::future::ready(Err(RunError::NoCapacity)));
         let mut first = pin!(fixture.wait(&options, 1));
         let (entry, take) = ((Holder::of("g"), 1), || provisioned.lock().take());
-        let mut second = pin!(fixture.queue.wait(&options, entry, &fixture.available, full, take));
+        let mut second = pin!(fixture.queue.wait(&options, entry, &fixture.available, async {}, full, take));
         assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
         *provisioned.lock() = Some(7);
         fixture.available.notify_waiters();

@@ -21,7 +21,7 @@ use crate::{
     starter::{Starter, StartingInstance},
 };
 use prometheus_client::registry::Registry;
-use stator_environment::{Environment, Holder, Task};
+use stator_environment::{Environment, Holder, Share, Task};
 use std::{
     io,
     sync::{Arc, Weak},
@@ -228,7 +228,8 @@ impl RunnerInner {
     ) -> Result<InvocationResult, RunError> {
         let key = InstanceKey { arn: deployment.arn.clone(), revision: deployment.revision.clone() };
         for _ in 0..ATTEMPTS_MAX {
-            let (instance, timing) = match self.acquire(&key, deployment, invocation).await? {
+            let (acquired, _share) = self.acquire(&key, deployment, invocation).await?;
+            let (instance, timing) = match acquired {
                 Acquired::Idle(instance) => (instance, self.timing(deployment, invocation, Duration::ZERO, None)),
                 Acquired::Lease(lease) => match self.cold_start(deployment, invocation, lease).await? {
                     ColdStart::Ready(instance, timing) => (instance, timing),
@@ -251,18 +252,19 @@ impl RunnerInner {
         Err(RunError::Start("instances repeatedly exited before they fetched the event".to_owned()))
     }
 
-    /// Acquires an idle instance or capacity for a new one. If the node is full, waits in the queue if the invocation
-    /// allows that.
+    /// Acquires an idle instance or capacity for a new one, with a share of the pool unless it is provisioned. If the
+    /// node is full or the function has its share, waits in the queue if the invocation allows that.
     async fn acquire(
         &self,
         key: &InstanceKey,
         deployment: &Deployment,
         invocation: &Invocation,
-    ) -> Result<Acquired, RunError> {
+    ) -> Result<(Acquired, Option<Share>), RunError> {
         let memory_mb = deployment.memory_mb;
         // A provisioned instance bypasses the queue, because other functions cannot use it.
-        if let Some(instance) = self.pool.take(key, true) {
-            return Ok(Acquired::Idle(Box::new(instance)));
+        let take_provisioned = || self.pool.take(key, true).map(|instance| Acquired::Idle(Box::new(instance)));
+        if let Some(acquired) = take_provisioned() {
+            return Ok((acquired, None));
         }
         if !self.provisioned.leave_room_for(key, memory_mb) {
             return Err(RunError::NoCapacity);
@@ -273,16 +275,20 @@ impl RunnerInner {
             }
             self.pool.reserve(key.clone(), memory_mb, |instance| Some(Acquired::Idle(Box::new(instance)))).await
         };
-        let Some(options) = &invocation.wait else { return attempt().await };
-        if self.queue.is_empty() {
+        let (function, size) = (Holder::of(&deployment.function_id), self.pool.share_size(memory_mb.into()));
+        if (invocation.wait.is_none() || self.queue.is_empty())
+            && let Some(share) = self.pool.shares.try_take(function, size)
+        {
             match attempt().await {
                 Err(RunError::NoCapacity) => {}
-                result => return result,
+                result => return Ok((result?, Some(share))),
             }
         }
-        let take_provisioned = || self.pool.take(key, true).map(|instance| Acquired::Idle(Box::new(instance)));
-        let entry = (Holder::of(&deployment.function_id), invocation.payload.len());
-        self.queue.wait(options, entry, &self.pool.available, attempt, take_provisioned).await
+        let options = invocation.wait.as_ref().ok_or(RunError::NoCapacity)?;
+        let (entry, mut share) = ((function, invocation.payload.len()), None);
+        let take_share = async { share = Some(self.pool.shares.take(function, size).await) };
+        let acquired = self.queue.wait(options, entry, &self.pool.available, take_share, attempt, take_provisioned);
+        Ok((acquired.await?, share))
     }
 
     /// Computes the deadline for an event that is passed to the function now. `init_overrun` is the part of the

@@ -1,7 +1,9 @@
 //! Limits concurrent function executions. Each node enforces its share of the cluster-wide limits, rounded up.
+//! A function without a reservation takes at most half of what the others have left, as in every shared pool.
 
 use parking_lot::Mutex;
 use stator_catalog::Catalog;
+use stator_environment::fair_pool::leaves_room;
 use stator_lambda_model::{
     api::ThrottleReason,
     state::{CONCURRENCY_MAX, Function, FunctionId, LambdaCatalog},
@@ -39,7 +41,7 @@ impl Concurrency {
             None => {
                 let reserved = catalog.functions().iter().filter_map(|function| function.reserved_concurrency);
                 let left = CONCURRENCY_MAX.saturating_sub(reserved.fold(0, u32::saturating_add));
-                if running.unreserved >= left.div_ceil(nodes) {
+                if !leaves_room(of_function.into(), running.unreserved.into(), left.div_ceil(nodes).into()) {
                     return Err(ThrottleReason::Region);
                 }
                 running.unreserved += 1;
@@ -125,7 +127,7 @@ mod tests {
                 "finished executions must free their concurrency"
             );
 
-            let left = (CONCURRENCY_MAX - reserved).div_ceil(u32::try_from(nodes).expect("few"));
+            let left = (CONCURRENCY_MAX - reserved).div_ceil(u32::try_from(nodes).expect("few")).div_ceil(2);
             let running: Vec<Execution> = (0..left).filter_map(|_| concurrency.try_acquire(g, &catalog).ok()).collect();
             assert_eq!(running.len(), left as usize);
             assert_eq!(concurrency.try_acquire(g, &catalog).err(), Some(ThrottleReason::Region));

@@ -68,6 +68,24 @@ async fn waiting_invocations_run_in_order_of_arrival_on_one_instance_once_the_no
 }
 
 #[tokio::test]
+async fn function_that_has_half_of_the_instances_or_memory_is_throttled_and_another_one_runs() {
+    for limits in [(2, 100_000), (64, 512)] {
+        let fixture = Fixture::with(|settings| (settings.instances_max, settings.memory_max_mb) = limits);
+        let waits = Deployment { memory_mb: 256, ..fixture.python(WAITS) };
+        let same = Deployment { memory_mb: 256, revision: "2".to_owned(), ..fixture.python(COUNTS) };
+        let other = Deployment { function_id: 2, ..same.clone() };
+        tokio::join!(fixture.answer(&waits, "{}"), async {
+            fixture.gate.reached().await;
+            let refused = fixture.try_invoke(&same, "{}").await;
+            assert!(matches!(refused, Err(RunError::NoCapacity)), "{refused:?}");
+            assert_eq!(fixture.answer(&other, "{}").await, json!(1));
+            fixture.gate.open();
+        });
+        fixture.close().await;
+    }
+}
+
+#[tokio::test]
 async fn memory_limit_applies_to_the_total_of_all_instances() {
     let fixture = Fixture::with(|settings| settings.memory_max_mb = 300);
     let (mut large, mut small) = (fixture.python(WAITS), fixture.python(COUNTS));
