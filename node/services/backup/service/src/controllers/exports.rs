@@ -99,7 +99,7 @@ impl Job for Exports {
     type Error = ExportStepError;
 
     fn due(&self, catalog: &Catalog) -> Vec<JobId> {
-        catalog.exports().in_progress().map(|export| export.id).collect()
+        catalog.exports().in_turns()
     }
 
     async fn work(&self, &id: &JobId) -> Result<(), ExportStepError> {

@@ -1,8 +1,8 @@
 //! The part of the catalog (the cluster's replicated metadata) that holds the table exports.
 
 use super::{
-    EXPORT_BYTES, EXPORTS_BYTES_MAX, EXPORTS_IN_PROGRESS_MAX, Export, ExportChange, ExportProgress, ExportRefusal,
-    ExportRequest, PERIOD_MS, RETENTION_MS, TOKEN_VALIDITY_MS,
+    EXPORT_BYTES, EXPORTS_BYTES_MAX, EXPORTS_IN_PROGRESS_MAX, Export, ExportChange, ExportPosition, ExportProgress,
+    ExportRefusal, ExportRequest, ExportState, PERIOD_MS, RETENTION_MS, TOKEN_VALIDITY_MS,
 };
 use crate::state::{BackupCatalog, JOB_ABORTED, import::Failure};
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,17 @@ impl Exports {
     /// Returns the running exports, oldest first.
     pub fn in_progress(&self) -> impl Iterator<Item = &Arc<Export>> {
         self.0.values().filter(|export| export.ended_ms().is_none())
+    }
+
+    /// Returns the running exports in the order in which they get a slot: those with progress, and then the tables in
+    /// turns, so that one table's backlog delays no other.
+    pub fn in_turns(&self) -> Vec<JobId> {
+        let (mut exports, mut counts) = (Vec::from_iter(self.in_progress()), BTreeMap::<_, usize>::new());
+        exports.sort_by_cached_key(|export| {
+            let turn = *counts.entry(export.table).and_modify(|count| *count += 1).or_default();
+            (export.state == ExportState::Data(ExportPosition::default()), turn)
+        });
+        exports.into_iter().map(|export| export.id).collect()
     }
 
     /// Applies a progress report, unless the export does not exist or the report is out of date.

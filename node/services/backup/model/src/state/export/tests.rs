@@ -54,6 +54,19 @@ fn period(from_ms: u64, time_ms: Option<u64>) -> ExportRequest {
 }
 
 #[test]
+fn export_of_another_table_passes_the_backlog_of_one_table() {
+    let mut fixture = Fixture::new();
+    let mut exports = [0, 1, 2, 3].map(|token| (*fixture.start(token, ExportRequest::default()).unwrap()).clone());
+    exports[3].table.0 += 1;
+    let in_turns = |exports: &[Export]| {
+        Exports(Arc::new(exports.iter().map(|export| (export.id, Arc::new(export.clone()))).collect())).in_turns()
+    };
+    assert_eq!(in_turns(&exports), [0, 3, 1, 2].map(|index| exports[index].id));
+    exports[1].state = ExportState::Data(ExportPosition { partition: 1, after: None });
+    assert_eq!(in_turns(&exports), [1, 0, 3, 2].map(|index| exports[index].id));
+}
+
+#[test]
 fn export_is_rejected_if_its_time_or_period_is_outside_the_allowed_range() {
     let at = |time_ms| ExportRequest { time_ms, ..Default::default() };
     let now_ms = Fixture::new().now_ms + 1;
