@@ -69,6 +69,13 @@ def test_describe_stage_leaves_out_the_target_of_a_denied_integration(web_node):
     assert [stage["routes"][0]["target"] for stage in stages] == ["http://127.0.0.1/secret", None]
 
 
+def test_describe_stage_leaves_out_the_routes_of_a_denied_stage_or_deployment(web_node):
+    api = RestApi(web_node).mock("GET /").deploy()
+    for part in ["stages/live", "deployments/*"]:
+        user = create_user(web_node, allow("apigateway:GET"), deny("*", f"arn:aws:apigateway:*::/restapis/*/{part}"))
+        assert call(api, "DescribeStage", user)["routes"] == []
+
+
 def test_request_with_a_long_response_returns_its_start(web_node):
     with Upstream() as upstream:
         api = HttpApi(web_node)

@@ -52,7 +52,8 @@ def actions_in(cell):
 
 def documented_rows(text):
     """Returns each connection with a set of (operation, actions that need an Allow, actions that a Deny refuses)."""
-    rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in text.splitlines() if line.startswith("| ")]
+    lines = text.split("\n## ")[0].splitlines()
+    rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines if line.startswith("| ")]
     return [
         (name, {(one, frozenset(actions_in(needs)), frozenset(actions_in(refused))) for one in operations.split(", ")})
         for name, operations, needs, refused, _ in rows[1:]

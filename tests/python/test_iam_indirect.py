@@ -4,11 +4,13 @@ import json
 
 import boto3
 import pytest
+from botocore.exceptions import ClientError
 
 from cluster import wait_until
 from conftest import create_table
 from iam import allow, create_role, create_user, denied, deny, iam_client, policy, trust_policy, unique
 from refusals import refused
+from test_functions import ECHO, zipped
 from web import ACCOUNT, GATEWAY_TRUST, Function, HttpApi, RestApi, WebSocketApi, connect, create_log_group
 
 STREAM = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}}
@@ -182,6 +184,16 @@ def test_deny_on_a_resource_or_deployment_stops_the_changes_of_its_parent(web_no
         client.put_rest_api(restApiId=api.id, mode="merge", body=document)
 
 
+def test_deny_on_a_resource_stops_the_move_of_another_below_it(web_node):
+    api = RestApi(web_node).mock("GET /admin").mock("GET /own")
+    client = denied_on_path(web_node, "POST", f"/restapis/{api.id}/resources/{api.resource('/admin')}")
+    own = {"restApiId": api.id, "resourceId": api.resource("/own")}
+    client.update_resource(**own, patchOperations=[{"op": "replace", "path": "/pathPart", "value": "renamed"}])
+    move = {"op": "replace", "path": "/parentId", "value": api.resource("/admin")}
+    with denied(api.resource("/admin")):
+        client.update_resource(**own, patchOperations=[move])
+
+
 def test_deny_on_the_keys_or_stages_of_a_usage_plan_stops_their_deletion(web_node):
     api = RestApi(web_node).mock("GET /").deploy()
     plan = api.client.create_usage_plan(name="plan", apiStages=[{"apiId": api.id, "stage": "live"}])["id"]
@@ -222,7 +234,14 @@ def test_export_of_a_denied_stage_is_refused(web_node):
         client.export_api(ApiId=api.id, Specification="OAS30", OutputType="JSON", StageName="$default")
 
 
-def test_lists_leave_out_the_environment_of_a_denied_function(web_node):
+def test_export_of_a_rest_api_is_refused_if_its_stage_is_denied(web_node):
+    api = RestApi(web_node).mock("GET /").deploy()
+    client = denied_on_path(web_node, "GET", f"/restapis/{api.id}/stages/live")
+    with denied("/stages/live"):
+        client.get_export(restApiId=api.id, stageName="live", exportType="oas30")
+
+
+def test_replies_leave_out_the_environment_of_a_denied_function(web_node):
     function = Function(web_node, Environment={"Variables": {"TOKEN": "secret"}})
     function.client.publish_version(FunctionName=function.name)
 
@@ -234,6 +253,10 @@ def test_lists_leave_out_the_environment_of_a_denied_function(web_node):
     assert have_environment(create_user(web_node, allow("lambda:List*")).client("lambda")) == [True] * 3
     user = create_user(web_node, allow("lambda:*"), deny("lambda:Get*", function.arn))
     assert have_environment(user.client("lambda")) == [False] * 3
+    client = create_user(web_node, allow("lambda:*"), deny("lambda:GetFunctionConfiguration")).client("lambda")
+    assert "Environment" not in client.get_function(FunctionName=function.name)["Configuration"]
+    assert "Environment" not in client.publish_version(FunctionName=function.name)
+    assert "Environment" not in client.update_function_configuration(FunctionName=function.name, Timeout=5)
 
 
 def table_source(cluster):
@@ -264,9 +287,11 @@ def test_mapping_is_refused_to_a_caller_who_is_denied_its_source_or_its_function
             client.create_event_source_mapping(**request)
     created = create_user(web_node, mappings).client("lambda").create_event_source_mapping(**request)["UUID"]
     for action, client in clients.items():
+        wait_until(lambda: function.client.get_event_source_mapping(UUID=created)["State"] == "Disabled")
         with denied(action):
             client.update_event_source_mapping(UUID=created, Enabled=True)
         client.update_event_source_mapping(UUID=created, Enabled=False)
+    wait_until(lambda: function.client.get_event_source_mapping(UUID=created)["State"] == "Disabled")
     function.client.delete_event_source_mapping(UUID=created)
 
 
@@ -327,6 +352,71 @@ def test_rule_without_a_source_is_refused_only_by_a_deny_of_a_source(web_node):
     put(*guarded, EventPattern='{"source": ["shop"]}')
     put(*guarded, ScheduleExpression="rate(1 day)")
     put(allow("events:*", StringEqualsIfExists={"events:source": "shop"}), EventPattern=anything)
+
+
+IS_SECRET = {"StringEquals": {"aws:ResourceTag/class": "secret"}}
+
+
+def test_rule_for_executions_is_refused_by_a_deny_of_any_possible_execution(web_node):
+    def put(denial):
+        client = create_user(web_node, allow("events:*"), denial).client("events")
+        client.put_rule(Name=unique("rule"), State="DISABLED", EventPattern='{"source": ["aws.states"]}')
+
+    for resource in ["execution:shared:hr-*", "execution:payroll*:*", "execution:a?c:*", "exec*"]:
+        with denied("states:DescribeExecution"):
+            put(deny("states:*", f"arn:aws:states:*:*:{resource}"))
+    with denied("states:DescribeExecution"):
+        put(deny("states:*", **IS_SECRET))
+    for resource in ["*:*:stateMachine:payroll", "*:*:activity:*", "eu-north-9:*:execution:*"]:
+        put(deny("states:*", f"arn:aws:states:{resource}"))
+
+
+def test_definition_with_a_future_activity_is_refused_by_a_deny_of_a_tag(web_node):
+    activity = f"arn:aws:states:{web_node.region}:{ACCOUNT}:activity:{unique('later')}"
+    definition = json.dumps({"StartAt": "a", "States": {"a": {"Type": "Task", "Resource": activity, "End": True}}})
+    role = create_role(web_node, trust=trust_policy(Service="states.amazonaws.com"))
+    client = create_user(web_node, allow("*"), deny("states:GetActivityTask", **IS_SECRET)).client("stepfunctions")
+    with denied("states:GetActivityTask"):
+        client.create_state_machine(name=unique("machine"), definition=definition, roleArn=role)
+
+
+def refuses(cluster, action, call):
+    """Asserts that a `Deny` of `action` alone stops `call`, which gets a client."""
+    with pytest.raises(ClientError, match=action):
+        call(create_user(cluster, allow("*"), deny(action)).client(action.split(":")[0]))
+
+
+def test_deny_of_an_operation_on_the_tags_of_a_stream_stops_its_synonym(web_node):
+    name = unique("stream")
+    connect("kinesis", web_node).create_stream(StreamName=name, ShardCount=1)
+    arn = f"arn:aws:kinesis:{web_node.region}:{ACCOUNT}:stream/{name}"
+    refuses(web_node, "kinesis:UntagResource", lambda it: it.remove_tags_from_stream(StreamName=name, TagKeys=["a"]))
+    refuses(web_node, "kinesis:AddTagsToStream", lambda it: it.tag_resource(ResourceARN=arn, Tags={"a": "b"}))
+    refuses(web_node, "kinesis:ListTagsForResource", lambda it: it.list_tags_for_stream(StreamName=name))
+
+
+def test_deny_of_publishing_stops_an_update_that_publishes(web_node):
+    code = {"FunctionName": Function(web_node).name, "ZipFile": zipped(app=ECHO), "Publish": True}
+    refuses(web_node, "lambda:PublishVersion", lambda it: it.update_function_code(**code))
+
+
+def test_deny_of_disabling_a_rule_stops_a_put_that_disables_it(web_node):
+    rule = {"Name": unique("rule"), "EventPattern": '{"source": ["nobody"]}'}
+    connect("events", web_node).put_rule(**rule)
+    refuses(web_node, "events:DisableRule", lambda it: it.put_rule(**rule, State="DISABLED"))
+
+
+def test_deny_of_setting_the_default_version_stops_a_new_default_version(web_node):
+    document = {"PolicyDocument": policy(allow("sqs:ListQueues"))}
+    document["PolicyArn"] = iam_client(web_node).create_policy(PolicyName=unique("p"), **document)["Policy"]["Arn"]
+    refuses(web_node, "iam:SetDefaultPolicyVersion", lambda it: it.create_policy_version(**document, SetAsDefault=True))
+
+
+def test_deny_of_changing_permissions_stops_the_replacement_of_a_policy(web_node):
+    queue = {"QueueUrl": Queue(web_node).name, "Attributes": {"Policy": ""}}
+    refuses(web_node, "sqs:RemovePermission", lambda it: it.set_queue_attributes(**queue))
+    topic = {"TopicArn": connect("sns", web_node).create_topic(Name=unique("t"))["TopicArn"], "AttributeName": "Policy"}
+    refuses(web_node, "sns:AddPermission", lambda it: it.set_topic_attributes(**topic, AttributeValue=""))
 
 
 def test_sessions_of_rules_schedules_and_child_starts_have_their_time_of_issue(web_node):

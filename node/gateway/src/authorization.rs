@@ -209,6 +209,16 @@ impl Call<'_> {
         self.record(action, is_explicit.then_some(denied), || None)
     }
 
+    /// Fails if a `Deny` statement applies to AddPermission or RemovePermission of `service`. Call this if a request
+    /// replaces the resource's policy. The root key is exempt, so that it can repair any policy.
+    pub fn check_permissions_not_denied(&self, service: &str, resource: &dyn Resource) -> Result<(), Error> {
+        if self.signer()?.is_some_and(|signer| signer.is_root) {
+            return Ok(());
+        }
+        let check = |name| self.check_not_denied(Action { service, name }, resource, &());
+        check("AddPermission").and_then(|()| check("RemovePermission"))
+    }
+
     /// Returns the caller as an IAM principal, or `None` if authentication is disabled.
     ///
     /// # Errors

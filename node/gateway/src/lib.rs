@@ -70,7 +70,7 @@ pub use service::{
     Category, ErrorReply, Handler, Service, Services, Throttled, is_form, is_json, is_query, signed_service, target,
 };
 pub use settings::{Authentication, Settings};
-pub use stator_iam::{Resource, Tagged};
+pub use stator_iam::{Resource, Tagged, WithAnyTags};
 pub use stator_policy::{Action, Context, EVERY_VALUE, Keys, find_tag};
 pub use tls::{Tls, TlsSettings, provider};
 

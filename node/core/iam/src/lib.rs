@@ -32,7 +32,7 @@ pub use entity::{
 };
 pub use identity::{Identity, credential, denial_message};
 pub use refusal::IamRefusal;
-pub use resource::{Resource, Tagged, WithTags, owner_of};
+pub use resource::{Resource, Tagged, WithAnyTags, WithTags, owner_of};
 pub use service_role::ServiceRole;
 pub use state::{Iam, Relation};
 pub use stored_caller::{StoredCaller, StoredCredential};

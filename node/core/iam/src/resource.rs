@@ -3,7 +3,7 @@
 use crate::Identity;
 use stator_aws::{arn::Owner, tags::Tags};
 use stator_catalog::{Catalog, ResourcePolicy};
-use stator_policy::{Action, Context, find_tag};
+use stator_policy::{Action, Context, EVERY_VALUE, find_tag};
 use std::{
     borrow::{Borrow, Cow},
     sync::Arc,
@@ -95,6 +95,19 @@ impl<T: Borrow<Tags>> Resource for Tagged<T> {
 
     fn tag<'a>(&'a self, _: &'a Catalog, key: &str) -> Option<&'a str> {
         find_tag(self.1.as_ref()?.borrow(), key)
+    }
+}
+
+/// The ARN of resources that may be created later. Every `Deny` that tests their tags applies.
+pub struct WithAnyTags(pub String);
+
+impl Resource for WithAnyTags {
+    fn arn(&self, _: &Owner) -> String {
+        self.0.clone()
+    }
+
+    fn tag<'a>(&'a self, _: &'a Catalog, _: &str) -> Option<&'a str> {
+        Some(EVERY_VALUE)
     }
 }
 

@@ -100,16 +100,15 @@ impl Pattern {
 
     /// Returns whether any text that starts with `prefix` matches.
     pub(crate) fn matches_any_with(&self, prefix: &str) -> bool {
-        let (mut pattern, mut text) = (self.bytes.iter(), prefix.bytes().peekable());
-        while let Some(byte) = text.next() {
-            match pattern.next() {
-                Some(&ANY_SEQUENCE) => return true,
-                Some(&ANY_CHARACTER) => while text.next_if(|byte| byte & 0xC0 == 0x80).is_some() {},
-                Some(&expected) if expected == byte => {}
-                _ => return false,
-            }
-        }
-        true
+        glob_start(&self.bytes, prefix)
+    }
+
+    /// Returns whether any ARN matches that starts with `head`, its first five parts, and continues with `prefix`. The
+    /// wildcards that match `head` end with it, or `arn:aws:states:*:*:activity:*` would cover every other type too.
+    pub(crate) fn matches_any_arn_with(&self, head: &str, prefix: &str, budget: &Budget) -> bool {
+        let mut splits = (0..=self.bytes.len()).rev().map(|at| self.bytes.split_at(at));
+        let split = splits.find(|(start, _)| start.ends_with(b":") && glob(start, head.as_bytes(), budget, u8::eq));
+        split.is_some_and(|(_, rest)| glob_start(rest, prefix))
     }
 
     /// Like [`Pattern::matches`], but ignores the case of ASCII letters.
@@ -148,6 +147,20 @@ impl Pattern {
 /// Returns whether `text` has all six parts of an ARN.
 pub(crate) fn is_complete_arn(text: &str) -> bool {
     text.splitn(ARN_PARTS, ':').count() == ARN_PARTS
+}
+
+/// Returns whether `pattern` matches any text that starts with `prefix`.
+fn glob_start(pattern: &[u8], prefix: &str) -> bool {
+    let (mut pattern, mut text) = (pattern.iter(), prefix.bytes().peekable());
+    while let Some(byte) = text.next() {
+        match pattern.next() {
+            Some(&ANY_SEQUENCE) => return true,
+            Some(&ANY_CHARACTER) => while text.next_if(|byte| byte & 0xC0 == 0x80).is_some() {},
+            Some(&expected) if expected == byte => {}
+            _ => return false,
+        }
+    }
+    true
 }
 
 fn glob(pattern: &[u8], text: &[u8], budget: &Budget, is_same: impl Fn(&u8, &u8) -> bool) -> bool {

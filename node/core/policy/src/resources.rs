@@ -10,6 +10,8 @@ use crate::{
 };
 
 const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
+/// The last part of the ARN that stands for all executions of all state machines.
+const ALL_EXECUTIONS: &str = "execution:*:*";
 const EXECUTE_API_ARN_PREFIX: &str = "arn:aws:execute-api:";
 
 /// The resources that a statement covers. They are case-sensitive.
@@ -71,16 +73,20 @@ impl Resources {
     }
 
     /// Returns whether a pattern matches `resource`. For an S3 prefix, a list of forbidden resources needs to match
-    /// only one object under it, and any other list must match all.
+    /// only one object under it, and any other list must match all. For all executions, one is enough in the same way.
     fn lists(&self, resource: &str, evaluation: &Evaluation<'_>, is_forbidden_list: bool) -> bool {
         let budget = &evaluation.budget;
         // A client chooses the path in this ARN. The wildcards of `*:*:API/*` must not extend to a colon in that path,
         // or `/admin/x:API/y` would be allowed in every other API.
         let escaped = if is_forbidden_list { None } else { escape_colons_in_path(resource) };
         let s3_prefix = resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX));
+        let executions = resource.strip_suffix(ALL_EXECUTIONS).filter(|_| is_forbidden_list);
         let matches = |pattern: &Pattern| match (&escaped, s3_prefix) {
             (Some(escaped), _) => pattern.matches_arn(resource, budget) || pattern.matches(escaped, budget),
-            (None, None) => pattern.matches(resource, budget),
+            (None, None) => {
+                pattern.matches(resource, budget)
+                    || executions.is_some_and(|head| pattern.matches_any_arn_with(head, "execution:", budget))
+            }
             (None, Some(prefix)) if is_forbidden_list => pattern.matches_any_with(prefix),
             (None, Some(prefix)) => pattern.matches_all_with(prefix, budget),
         };

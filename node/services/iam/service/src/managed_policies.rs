@@ -104,6 +104,9 @@ pub(crate) fn create_version(request: &Request<'_>) -> Result<Plan, QueryError> 
     let entity = request.target()?;
     let id = modifiable_id(&entity)?;
     let (created_ms, is_default) = (request.now_ms, set_as_default == Some(true));
+    if is_default {
+        request.check_not_denied("SetDefaultPolicyVersion", &entity)?;
+    }
     let version = PolicyVersion { document: identity_document(&policy_document)?, created_ms };
     let change = IamChange::Update { id, update: Update::AddVersion { version, is_default } };
     Ok(Plan { change: Some((entity.allowed, change)), body: Body::NewVersion { created_ms, is_default } })

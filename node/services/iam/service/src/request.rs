@@ -96,6 +96,12 @@ impl<'r> Request<'r> {
         self.call.authorize_with(Action { service: "iam", name }, &resource, &(keys, &current))
     }
 
+    /// Fails if a `Deny` applies to the IAM action `name`, whose effect the operation includes.
+    pub fn check_not_denied(&self, name: &str, entity: &Entity) -> Result<(), Error> {
+        let resource = IamResource { arn: &entity.meta().arn, meta: Some(entity.meta()) };
+        self.call.check_not_denied(Action { service: "iam", name }, &resource, &())
+    }
+
     /// Authorizes an operation that acts on no particular entity.
     pub fn authorize_account(&self) -> Result<Allowed, Error> {
         self.authorize_action(self.operation.name(), ANY_RESOURCE, None, &Keys::default())

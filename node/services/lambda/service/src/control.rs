@@ -223,6 +223,7 @@ impl ControlCall<'_, '_> {
         let (function, reference) = self.read_function().await?;
         let view = VersionView::resolve(&function, reference.qualifier.as_deref())?;
         let mut response = get_function(&view, self.code_location(&view.version.code.sha256, host)?, &self.owner);
+        self.authorizer().hide_denied_variables(response.configuration.as_mut_slice())?;
         // As in Lambda, the tags need their own permission.
         if !self.call.is_allowed(lambda_action("ListTags"), &FunctionResource::new(&function.name, None), &()) {
             response.tags = None;

@@ -101,8 +101,8 @@ impl Authorization<'_> {
         }
         for ((path, name), resource_tags) in effects.implied_requests {
             let path = ResourcePath::parse(&path);
-            // A request on a resource, or within it, has had its decision.
-            if !self.path.is_within(&path) {
+            // A change on a resource, or within it, has had its decision. An export shows more than its own path.
+            if name == "GET" || !self.path.is_within(&path) {
                 let context = Authorization { resource_tags, ..*self }.context(&tags);
                 self.call.check_not_denied(Action { service: SIGNING_NAME, name }, &path.arn(&region), &context)?;
             }

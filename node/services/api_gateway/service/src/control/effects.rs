@@ -152,16 +152,16 @@ impl Effects {
 
     /// Adds the resources of a REST API that differ. The maps have each resource's full path by its id.
     fn add_resources(&mut self, api: &Api, old: &StringMap, new: &StringMap) {
-        let ids = BTreeMap::from_iter(new.iter().map(|(id, path)| (path.as_str(), id)));
+        let (before, after) = (parents(old), parents(new));
         let path_of = |id: &str| format!("{}/resources/{id}", api.kind.path(&api.id));
         for (id, exists) in differences(old, new) {
             // The root comes and goes with its API.
             let full = old.get(id).or(new.get(id)).filter(|full| *full != "/");
-            let Some((parent, _)) = full.and_then(|full| full.rsplit_once('/')) else { continue };
-            if let (true, _) = exists {
+            if full.is_some() && exists.0 {
                 self.add_implied_request(path_of(id), exists, "POST", api.settings.tags.clone());
-            } else if let Some(parent) = ids.get(if parent.is_empty() { "/" } else { parent }) {
-                // CreateResource is a POST on the parent.
+            }
+            // CreateResource is a POST on the parent, and a move has the same effect.
+            if let Some(parent) = after.get(id).filter(|parent| before.get(id) != Some(parent)) {
                 self.implied_requests.insert((path_of(parent), "POST"), api.settings.tags.clone());
             }
         }
@@ -283,6 +283,16 @@ impl Effects {
             self.tagged.push((ResourcePath::parse(path), StringMap::new(), changes));
         }
     }
+}
+
+/// Returns the id of each resource's parent, by the resource's id. `paths` has each resource's full path by its id.
+fn parents(paths: &StringMap) -> BTreeMap<&str, &str> {
+    let ids = BTreeMap::from_iter(paths.iter().map(|(id, path)| (path.as_str(), id.as_str())));
+    let parent_of = |path: &str| {
+        let (parent, _) = path.rsplit_once('/').filter(|_| path != "/")?;
+        ids.get(if parent.is_empty() { "/" } else { parent }).copied()
+    };
+    paths.iter().filter_map(|(id, path)| Some((id.as_str(), parent_of(path)?))).collect()
 }
 
 /// Returns the keys whose values differ, each with whether it exists in `old` and in `new`.

@@ -15,7 +15,7 @@ use stator_eventbridge_model::{
     },
     state::{DEFAULT_BUS, RuleChange, RuleSettings},
 };
-use stator_gateway::{ANY_RESOURCE, Action, EVERY_VALUE, Keys, Resource, Tagged};
+use stator_gateway::{ANY_RESOURCE, Action, EVERY_VALUE, Keys, Resource, Tagged, WithAnyTags};
 use stator_object_events_service::state::{NotifyingBuckets, bucket_arn};
 use stator_step_functions_model::state::{Workflows, execution_arn};
 
@@ -45,6 +45,10 @@ impl Request<'_> {
             let mut roles = old.targets.values().filter_map(|target| target.role_arn.as_ref());
             roles.try_for_each(|role| self.call.check_role_not_denied(role, PRINCIPAL, &arn))?;
         }
+        if self.rule(named).is_ok_and(|old| old.settings.is_enabled != settings.is_enabled) {
+            let operation = if settings.is_enabled { Operation::EnableRule } else { Operation::DisableRule };
+            self.call.check_not_denied(action(operation), &named, &())?;
+        }
         self.check_service_events_not_denied(named, &settings)?;
         self.change_rule(allowed, named, RuleChange::Put(settings, tags)).await?;
         Ok(PutRuleResponse { rule_arn: Some(arn) })
@@ -60,15 +64,12 @@ impl Request<'_> {
     fn check_service_events_not_denied(&self, rule: Named<'_>, settings: &RuleSettings) -> Answer<()> {
         // In both cases, `*` stands for the resources that are created later.
         if rule.bus == DEFAULT_BUS && settings.can_match_executions() {
-            let machines = self.catalog.section::<Workflows>().machines.values();
-            for (name, tags) in machines.map(|one| (one.name.as_str(), Some(&one.tags))).chain([("*", None)]) {
-                let executions = Tagged(execution_arn(&self.owner, name, "*"), tags);
-                self.call.check_not_denied(
-                    Action { service: "states", name: "DescribeExecution" },
-                    &executions,
-                    &(),
-                )?;
+            let describing = Action { service: "states", name: "DescribeExecution" };
+            for machine in self.catalog.section::<Workflows>().machines.values() {
+                let executions = Tagged(execution_arn(&self.owner, &machine.name, "*"), Some(&machine.tags));
+                self.call.check_not_denied(describing, &executions, &())?;
             }
+            self.call.check_not_denied(describing, &WithAnyTags(execution_arn(&self.owner, "*", "*")), &())?;
         }
         if rule.bus == DEFAULT_BUS && settings.can_match_objects() {
             let buckets = self.catalog.section::<NotifyingBuckets>().0.iter();

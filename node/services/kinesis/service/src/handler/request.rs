@@ -16,6 +16,13 @@ use stator_kinesis_model::{
 use stator_messaging::Messages;
 use std::sync::Arc;
 
+/// Operations that do the same. A `Deny` of one also stops the other.
+const SYNONYMS: [[Operation; 2]; 3] = [
+    [Operation::TagResource, Operation::AddTagsToStream],
+    [Operation::UntagResource, Operation::RemoveTagsFromStream],
+    [Operation::ListTagsForResource, Operation::ListTagsForStream],
+];
+
 /// A request that is being answered.
 pub(super) struct Request<'a> {
     pub kinesis: &'a Kinesis,
@@ -143,6 +150,10 @@ impl<'a> Request<'a> {
             return Err(KinesisError::not_found(arn));
         };
         let allowed = self.call.authorize_with(self.action, resource(&stream, consumer), keys)?;
+        for pair in SYNONYMS.iter().filter(|pair| pair.iter().any(|one| one.name() == self.action.name)) {
+            pair.iter()
+                .try_for_each(|one| self.call.check_not_denied(action(*one), resource(&stream, consumer), keys))?;
+        }
         Ok(Found { stream, consumer, allowed })
     }
 

@@ -53,13 +53,14 @@ impl ControlCall<'_, '_> {
         let input = UpdateFunctionCode::new(self.input()?)?;
         input.function.check(&self.owner)?;
         self.authorizer().authorize_code(&input.zip)?;
+        self.authorizer().check_publishing(&input.function.name, input.publish)?;
         let known = self.functions.resolve(&input.function, self.deadline).await?;
         self.authorizer().check_current_role(&known)?;
         let zip = self.functions.read_zip(&input.zip, self.deadline).await?;
         let unpacked_bytes = self.check_package(zip.clone()).await?;
         check_size_with_layers(unpacked_bytes, &known.latest.configuration.layers)?;
         if input.is_dry_run {
-            return Ok(VersionView::latest(&known).describe(&self.owner).to_json());
+            return self.describe(&VersionView::latest(&known));
         }
         let code = self.functions.code.write(zip, self.deadline).await?;
         let publish = input.publish;
@@ -104,7 +105,14 @@ impl ControlCall<'_, '_> {
     /// Applies a change, and describes the published version if `publish` is set, or else `$LATEST`.
     pub(super) async fn change_version(&self, request: ChangeRequest, publish: bool) -> Body {
         let function = self.change(request).await?;
-        Ok(VersionView::published_or_latest(&function, publish).describe(&self.owner).to_json())
+        self.describe(&VersionView::published_or_latest(&function, publish))
+    }
+
+    /// Returns the reply to a change, which shows no variables that the caller is denied.
+    fn describe(&self, version: &VersionView<'_>) -> Body {
+        let mut configuration = version.describe(&self.owner);
+        self.authorizer().hide_denied_variables(std::slice::from_mut(&mut configuration))?;
+        Ok(configuration.to_json())
     }
 
     /// Applies a change, and returns the updated function.

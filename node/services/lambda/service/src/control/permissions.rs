@@ -55,9 +55,16 @@ impl Authorizer<'_, '_> {
             let (function, keys) = (FunctionResource::new(name, None), Keys::tagging(&input.spec.tags));
             self.call.authorize_with(lambda_action("TagResource"), &function, &keys)?;
         }
+        self.check_publishing(name, input.publish)?;
         self.authorize_layers(&configuration.layers)?;
         self.authorize_code(&input.zip)?;
         self.authorize_role(name, &configuration.role).await
+    }
+
+    /// Checks that a caller who sets `Publish` is not denied PublishVersion.
+    pub(super) fn check_publishing(&self, function: &str, publish: bool) -> Result<(), Error> {
+        let (action, function) = (lambda_action("PublishVersion"), FunctionResource::new(function, None));
+        if publish { self.call.check_not_denied(action, &function, &()) } else { Ok(()) }
     }
 
     pub(super) fn authorize_layers(&self, layers: &[FunctionLayer]) -> Result<(), Error> {
@@ -102,7 +109,7 @@ impl Authorizer<'_, '_> {
         self.call.check_role_not_denied(&function.latest.configuration.role, LAMBDA_SERVICE, &arn)
     }
 
-    /// Removes the environment variables of the listed versions whose configuration the caller is denied.
+    /// Removes the environment variables of the versions whose configuration the caller is denied.
     pub(super) fn hide_denied_variables(&self, versions: &mut [FunctionConfiguration]) -> Result<(), Error> {
         let (denials, reading) = (self.call.denials()?, lambda_action("GetFunctionConfiguration"));
         for version in versions {

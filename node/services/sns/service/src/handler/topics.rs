@@ -108,6 +108,7 @@ pub(super) async fn set_attribute(request: &Request<'_>) -> Result<Vec<u8>, Quer
     let SetTopicAttributesInput { topic_arn, attribute_name: name, attribute_value } = request.input()?;
     let (topic, value) = (request.topic(&topic_arn, &Keys::default())?, attribute_value.unwrap_or_default());
     let update = if name == POLICY {
+        request.call.check_permissions_not_denied("sns", topic.resource)?;
         let document = Some(value.as_str()).filter(|document| !document.is_empty());
         document.map(access_policy::check).transpose()?;
         Update::SetPolicy { document: document.map(Into::into), expected_revision: None }

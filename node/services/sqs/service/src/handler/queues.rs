@@ -163,7 +163,13 @@ async fn modify(
 
 pub(super) async fn set_attributes(request: &Request<'_>, input: SetQueueAttributesRequest) -> Result<(), SqsError> {
     let owner = request.call.gateway.owner()?;
-    modify(request, &input.queue_url, |queue| attributes::set(&owner, queue, &input.attributes)).await
+    let set = |queue: &mut Queue| {
+        if input.attributes.contains_key("Policy") {
+            request.call.check_permissions_not_denied("sqs", &*queue)?;
+        }
+        attributes::set(&owner, queue, &input.attributes)
+    };
+    modify(request, &input.queue_url, set).await
 }
 
 pub(super) async fn add_permission(request: &Request<'_>, input: AddPermissionRequest) -> Result<(), SqsError> {

@@ -7,7 +7,7 @@ use super::{
 use crate::{executions::TestRequest, tasks};
 use stator_aws::{ErrorResponse, memory};
 use stator_environment::Holder;
-use stator_gateway::{ANY_RESOURCE, Action, Allowed, RequestMemory};
+use stator_gateway::{ANY_RESOURCE, Action, Allowed, RequestMemory, WithAnyTags};
 use stator_step_functions_model::{
     api::{
         arns::{Named, activity_name, check_role},
@@ -17,6 +17,7 @@ use stator_step_functions_model::{
         page_size,
     },
     language::{Definition, Diagnostic, InspectionLevel, MachineType, Resource, StateTest, TaskDefinition},
+    state::{Workflows, activity_arn},
 };
 use std::collections::BTreeSet;
 
@@ -72,7 +73,10 @@ pub(super) async fn check_definition(
     let (diagnostics, activities) = diagnose(request, allowed, text, is_express, memory).await?;
     for name in activities.iter().filter_map(|arn| activity_name(&request.owner, arn).ok()) {
         let action = Action { service: "states", name: "GetActivityTask" };
-        request.call.check_not_denied(action, &IamResource(Named::Activity(name)), &())?;
+        match request.call.gateway.tables.catalog().section::<Workflows>().activities.contains_key(name) {
+            true => request.call.check_not_denied(action, &IamResource(Named::Activity(name)), &())?,
+            false => request.call.check_not_denied(action, &WithAnyTags(activity_arn(&request.owner, name)), &())?,
+        }
     }
     if diagnostics.is_empty() { Ok(()) } else { Err(invalid_definition(&diagnostics)) }
 }

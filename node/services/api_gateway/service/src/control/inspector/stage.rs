@@ -11,7 +11,8 @@ use stator_lambda_model::state::FunctionUrl;
 const TEXT_CHARACTERS_MAX: usize = 512;
 
 /// Returns the `Stage` of `console/src/services/api_gateway/api.ts`. `origin` is `None` without a public listener.
-/// It leaves out the routes, integrations and authorizers for whose path and tags `is_hidden` holds.
+/// It leaves out the routes, integrations and authorizers for whose path and tags `is_hidden` holds, and all of them if
+/// it holds for the stage or its deployment.
 pub(super) fn describe(
     endpoint: &Endpoint,
     stage: &str,
@@ -31,15 +32,17 @@ fn not_found() -> ControlError {
 
 fn describe_api(
     api: &StoredApi,
-    stage: &str,
+    name: &str,
     origin: Option<String>,
     is_hidden: impl Fn(&str, &StringMap) -> bool,
 ) -> Result<Value, ControlError> {
-    let (settings, stage) = (api.settings.decode()?, api.stages.get(stage).ok_or_else(not_found)?.decode()?);
+    let (settings, stage) = (api.settings.decode()?, api.stages.get(name).ok_or_else(not_found)?.decode()?);
     let deployment = stage.deployment_id.as_ref().and_then(|id| api.deployments.get(id));
     let mut definition = deployment.map(|deployment| deployment.definition.decode()).transpose()?.unwrap_or_default();
     let may_show = |part: Part, id: &str| !is_hidden(&part.path(api.kind, &api.id, id), &settings.tags);
-    definition.routes.retain(|id, _| may_show(Part::Route, id));
+    let may_show_routes = !is_hidden(&Part::Stage.path(api.kind, &api.id, name), &api.tags(Some(name))?)
+        && stage.deployment_id.as_ref().is_none_or(|id| may_show(Part::Deployment, id));
+    definition.routes.retain(|id, _| may_show_routes && may_show(Part::Route, id));
     definition.integrations.retain(|id, _| may_show(Part::Integration, id));
     definition.authorizers.retain(|id, _| may_show(Part::Authorizer, id));
     let mut routes: Vec<&Route> = definition.routes.values().collect();
