@@ -6,7 +6,7 @@ use stator_aws::{Error, ErrorResponse, arn::Owner, pagination};
 use stator_catalog::{Catalog, CatalogRefusal};
 use stator_eventbridge_model::{
     api::{Operation, names::bus_name, refused},
-    state::{Bus, BusChange, BusRefusal, Buses, Rule, RuleChange, Tags, bus_arn, rule_arn},
+    state::{Bus, BusChange, BusRefusal, Buses, DEFAULT_BUS, Rule, RuleChange, Tags, bus_arn, rule_arn},
 };
 use stator_gateway::{Allowed, Call, Guarded, Keys, Resource, find_tag};
 use std::sync::Arc;
@@ -92,7 +92,12 @@ impl Request<'_> {
     pub async fn change_rule(&self, allowed: Allowed, named: Named<'_>, change: RuleChange) -> Answer<()> {
         let (bus, name) = (named.bus.to_owned(), named.rule.unwrap_or_default().to_owned());
         self.change(allowed, BusChange::Rule { bus, name, change }).await?;
-        let published = self.router.get(allowed).publish_version(named.bus, self.call.gateway.request_deadline()).await;
+        let router = self.router.get(allowed);
+        let published = router.publish_version(named.bus, self.call.gateway.request_deadline()).await;
+        if named.bus == DEFAULT_BUS {
+            // Executions send no events while their node knows no rule for them.
+            router.messages.lease.wait_for_expiry().await;
+        }
         Ok(published.map_err(|error| Error::Internal(error.to_string()))?)
     }
 }

@@ -171,6 +171,8 @@ pub(super) struct Options {
     /// Whether a running task has no runner.
     pub has_deferred_tasks: bool,
     pub is_machine_deleted: bool,
+    /// Whether a rule may match the events of the new statuses.
+    pub sends_status_events: bool,
 }
 
 /// Returns the commit for `steps`, and updates the execution's progress to match. The leases must be assigned.
@@ -192,7 +194,7 @@ pub(super) fn build(executions: &Executions, execution: &mut Execution, steps: &
         true => (progress.deferrals + u32::from(options.has_timer_fired)).clamp(1, DEFERRALS_MAX),
         false => 0,
     };
-    let (timer_ms, messages) = (timer_ms(execution, steps.now_ms), notices(executions, execution, steps, is_retained));
+    let (timer_ms, messages) = (timer_ms(execution, steps.now_ms), notices(execution, steps, is_retained, options));
     let (state_version, progress) = (execution.head.version, &mut execution.head.progress);
     let is_moved = std::mem::replace(&mut progress.timer_ms, timer_ms) != timer_ms || options.has_timer_fired;
     let first_listing = progress.first_listing.take_if(|_| is_closing);
@@ -245,7 +247,7 @@ fn timer_ms(Execution { head, state, .. }: &Execution, now_ms: u64) -> u64 {
 }
 
 /// Returns the notices for `steps`. The listing comes first.
-fn notices(executions: &Executions, execution: &Execution, steps: &Steps, is_retained: bool) -> Vec<NewMessage> {
+fn notices(execution: &Execution, steps: &Steps, is_retained: bool, options: Options) -> Vec<NewMessage> {
     let (identity, progress, mut messages) = (&execution.head.identity, &execution.head.progress, Vec::new());
     let mut add = |notice: Notice, group, delay_ms| {
         messages.push(pushed_message(encode(&notice), group, DueTime::After(delay_ms), progress.lineage));
@@ -260,7 +262,7 @@ fn notices(executions: &Executions, execution: &Execution, steps: &Steps, is_ret
             let (machine_name, summary) = (identity.machine_name.clone(), summary.clone());
             add(Notice::List { machine_id, machine_name, summary, version, expiry_ms }, None, delay_ms);
         }
-        if !identity.is_express && executions.rules.can_match(&executions.messages.tables.catalog()) {
+        if options.sends_status_events {
             for &status in &steps.statuses {
                 let stopped_ms = summary.stopped_ms.filter(|_| status != Status::Running);
                 add(Notice::StatusEvent(Summary { status, stopped_ms, ..summary.clone() }), Some(STATUS_EVENTS), 0);

@@ -9,11 +9,14 @@ use stator_aws::arn::hashed_uuid;
 use stator_catalog::Catalog;
 use stator_eventbridge_model::state::{Buses, DEFAULT_BUS};
 use stator_messages::{Action, Settlement, Stored};
-use stator_messaging::{Batch, Envelope, Route, Sender, Targets};
+use stator_messaging::{Batch, Envelope, Messages, Route, Sender, Targets};
 use stator_step_functions_model::language::Json;
+use std::time::Duration;
 
 /// The most bytes of escaped input and output in an event. As at AWS, the input is the first to be left out.
 const DATA_BYTES_MAX: usize = 248 << 10;
+/// It is short, because executions must go on while the catalog has no leader.
+const LEASE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Knows whether a rule can match a status event, for one version of the default bus. An event costs three log entries,
 /// so executions store none that the bus would drop.
@@ -21,7 +24,13 @@ const DATA_BYTES_MAX: usize = 248 << 10;
 pub(super) struct Rules(Mutex<(u64, bool)>);
 
 impl Rules {
-    pub fn can_match(&self, catalog: &Catalog) -> bool {
+    /// Returns `false` only if no acknowledged rule can match. This node's copy of the catalog may lack one.
+    pub async fn can_match(&self, messages: &Messages) -> bool {
+        self.has_match(&messages.tables.catalog())
+            || messages.lease.catalog(messages.deadline(LEASE_TIMEOUT)).await.is_none_or(|it| self.has_match(&it))
+    }
+
+    fn has_match(&self, catalog: &Catalog) -> bool {
         let Some(bus) = catalog.section::<Buses>().bus(DEFAULT_BUS) else { return false };
         let mut known = self.0.lock();
         if known.0 != bus.version {

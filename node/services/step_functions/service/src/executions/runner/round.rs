@@ -286,6 +286,9 @@ impl Runner {
         mut options: Options,
         first: Option<(&Json, Option<&Header>)>,
     ) -> Result<Execution, Interruption> {
+        options.sends_status_events = !steps.statuses.is_empty()
+            && !execution.head.identity.is_express
+            && self.executions.rules.can_match(&self.executions.messages).await;
         let (executions, running) =
             (self.executions.clone(), execution.state.running_tasks(&execution.program.definition));
         let (progress, now_ms) = (&mut execution.head.progress, executions.now_ms());

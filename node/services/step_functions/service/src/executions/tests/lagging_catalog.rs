@@ -3,6 +3,7 @@
 use super::*;
 use stator_catalog::{Catalog, Outcome};
 use stator_cluster::{CatalogPredicate, ChangeError, Tables};
+use stator_eventbridge_model::state::{BusChange, DEFAULT_BUS, RuleChange, RuleSettings};
 use stator_item::{TableId, Token};
 use stator_step_functions_model::state::ResourceName;
 
@@ -54,6 +55,29 @@ fn execution_that_starts_after_the_deletion_of_its_state_machine_is_removed_alth
         cluster.start_on(1, &machine, "late", json!({})).await;
         sleep(20 * SECOND).await;
         assert_eq!(cluster.stored_executions().await, 0);
+    });
+}
+
+#[test]
+fn status_event_is_sent_for_a_rule_that_the_node_s_catalog_lacks() {
+    run(1, async |cluster| {
+        cluster.launch(chain([wait(20)]), json!({})).await;
+        sleep(15 * SECOND).await;
+        let before = cluster.any().messages.tables.catalog();
+        let settings = RuleSettings {
+            pattern: Some(r#"{"source":["aws.states"]}"#.into()),
+            is_enabled: true,
+            ..Default::default()
+        };
+        let targets = [("t".to_owned(), Default::default())].into();
+        for change in [RuleChange::Put(settings, Default::default()), RuleChange::PutTargets(targets)] {
+            cluster.change(BusChange::Rule { bus: DEFAULT_BUS.into(), name: "r".into(), change }).await;
+        }
+        for _ in 0..1_000 {
+            *cluster.world.stale_catalog.lock() = Some(before.clone());
+            sleep(SECOND / 100).await;
+        }
+        assert_eq!(cluster.world.events.lock().len(), 1);
     });
 }
 
