@@ -193,6 +193,13 @@ def one_node(folder, *more):
     return Cluster([node], "anything", "goes")
 
 
+def one_durable_node(folder, *more):
+    """Like `one_node`, but its data survives a restart. It accepts requests whatever its clock says."""
+    cluster = one_node(folder, "--data", str(folder / "data"), *more)
+    cluster.nodes[0].arguments.remove("--ephemeral")
+    return cluster
+
+
 def accelerated(cluster):
     """Configures each node of an unstarted cluster to also serve DAX clients, at `node.accelerator`."""
     for node, port in zip(cluster.nodes, free_ports(len(cluster.nodes)), strict=True):

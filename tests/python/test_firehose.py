@@ -13,6 +13,7 @@ import iam
 from cluster import wait_until
 from conftest import create_table
 from doc_runner import Reader
+from host_faults import set_clock
 from test_audit import HIDDEN, assert_audited_without_payload
 from test_backup_commands import KEY, started, stator
 from test_backups import recover
@@ -311,6 +312,35 @@ def test_restored_stream_is_paused_and_delivers_after_the_update_that_the_restor
         assert bucket.wait_for(1) == ["restored"]
     finally:
         new.kill()
+
+
+@pytest.mark.slow
+def test_task_fails_if_its_record_has_become_too_old_during_an_outage(tmp_path):
+    flags = ["--buckets", str(tmp_path / "buckets"), "--workflow-retention", "1h", "--messages-quota", "4MiB"]
+    cluster = clusters.start(clusters.one_durable_node(tmp_path, *flags))
+    try:
+        (node,), cluster.buckets = cluster.nodes, tmp_path / "buckets"
+        cluster.buckets.mkdir(exist_ok=True)
+        bucket, states = Bucket(cluster), connect(cluster, "stepfunctions")
+        client = boto3.client("firehose", **cluster._settings(0, 1, 30, {}))
+        client.create_delivery_stream(**bucket.settings(BufferingHints={"SizeInMBs": 64, "IntervalInSeconds": 900}))
+        task = {"Type": "Task", "Resource": "arn:aws:states:::aws-sdk:firehose:putRecord", "End": True}
+        task["Parameters"] = bucket.stream | {"Record": {"Data": "x" * 40_000}}
+        definition = json.dumps({"StartAt": "Put", "States": {"Put": task}})
+        machine = states.create_state_machine(name="m", roleArn=ANY_ROLE, definition=definition)["stateMachineArn"]
+        with fails("ServiceUnavailableException"):
+            while True:
+                client.put_record(**bucket.stream, Record={"Data": b"." * 10_000})
+        execution = {"executionArn": states.start_execution(stateMachineArn=machine)["executionArn"]}
+        wait_until(lambda: "TaskStarted" in str(states.get_execution_history(**execution)), description="the task")
+        node.kill()
+        node.arguments[node.arguments.index("4MiB")] = "1GiB"
+        set_clock(node, "+7h")
+        node.start().wait_ready()
+        wait_until(lambda: states.describe_execution(**execution)["status"] != "RUNNING", 120, "the execution's end")
+        assert "too old" in states.describe_execution(**execution).get("cause", "")
+    finally:
+        cluster.kill()
 
 
 def test_deleting_a_stream_or_its_source_counts_the_unwritten_records(dev):

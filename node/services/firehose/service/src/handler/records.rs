@@ -6,9 +6,10 @@ use crate::{
     direct_put::{self, SETTINGS, WRONG_SOURCE},
     state::{DeliveryStream, DeliveryStreams, Source},
 };
+use stator_aws::ErrorResponse;
 use stator_gateway::{Authorized, Keys};
 use stator_messages::{Appended, NewMessage, Refusal, WRITE_BYTES_MAX};
-use stator_messaging::{MessagesError, Repeatable};
+use stator_messaging::{MessagesError, Repeatable, send_results};
 use std::sync::Arc;
 
 impl Request<'_> {
@@ -39,7 +40,7 @@ impl Request<'_> {
         {
             match self.store(&allowed.on(stream), &records).await {
                 Err(MessagesError::Refused(Refusal::NoSuchEntity)) => {}
-                stored => return stored.map_err(|error| errors::SERVICE_UNAVAILABLE.response(reason(&error))),
+                stored => return stored.map_err(failed),
             }
         }
         let stream = Box::pin(self.latest(name, &Keys::default())).await?;
@@ -48,7 +49,7 @@ impl Request<'_> {
         }
         self.store(&stream, &records).await.map_err(|error| match error {
             MessagesError::Refused(Refusal::NoSuchEntity) => not_found(&self.owner, name),
-            error => errors::SERVICE_UNAVAILABLE.response(reason(&error)),
+            error => failed(error),
         })
     }
 
@@ -71,6 +72,9 @@ impl Request<'_> {
             PutRecordBatchResponseEntry { record_id: Some(format!("{number:020}")), ..Default::default() }
         };
         let appended = direct_put::append(messages, stream, first.to_vec(), by).await?;
+        if let Some(Err(reason)) = send_results(&appended).into_iter().find(Result::is_err) {
+            return Err(Refusal::Invalid(reason).into());
+        }
         let mut entries: Vec<_> = appended.into_iter().map(entry).collect();
         match direct_put::append(messages, stream, second.to_vec(), by).await {
             Ok(appended) => entries.extend(appended.into_iter().map(entry)),
@@ -81,6 +85,13 @@ impl Request<'_> {
             }
         }
         Ok(entries)
+    }
+}
+
+fn failed(error: MessagesError) -> ErrorResponse {
+    match error {
+        MessagesError::Refused(Refusal::Invalid(reason)) => invalid(format!("The record was refused: {reason}.")),
+        error => errors::SERVICE_UNAVAILABLE.response(reason(&error)),
     }
 }
 
