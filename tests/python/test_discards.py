@@ -2,12 +2,15 @@
 
 import json
 import subprocess
+from functools import partial
 
 import pytest
 
 import cluster as clusters
 from cluster import wait_until
-from iam import unique
+from host_faults import set_clock
+from iam import allow, policy, unique
+from test_functions import ECHO
 from test_queue_triggers import FAILING, Account, account  # noqa: F401
 from web import connect
 
@@ -73,6 +76,63 @@ def test_discards_are_counted_and_named_in_the_status(account, send, kind, reaso
         return f"{kind} {name} has discarded 3 of its messages ({reason})" in " ".join(status.split())
 
     wait_until(is_in_status, description="the notice in the status")
+
+
+def disabled_mapping(account, has_read):  # noqa: F811
+    """Returns the name of a new stream and function, and the id of their mapping."""
+    name, kinesis = account.function(ECHO, actions=["kinesis:*"]), connect("kinesis", account.cluster)
+    kinesis.create_stream(StreamName=name, ShardCount=1)
+    stream = kinesis.describe_stream_summary(StreamName=name)["StreamDescriptionSummary"]["StreamARN"]
+    source = {"FunctionName": name, "EventSourceArn": stream, "StartingPosition": "TRIM_HORIZON"}
+    mapping = {"UUID": account.functions.create_event_source_mapping(**source)["UUID"]}
+    if has_read:
+        kinesis.put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+        wait_until(lambda: account.functions.get_event_source_mapping(**mapping)["LastProcessingResult"] == "OK")
+    account.functions.update_event_source_mapping(**mapping, Enabled=False)
+    return name, mapping
+
+
+def test_deleting_a_stream_counts_only_for_a_mapping_with_unread_records(account):  # noqa: F811
+    kinesis = connect("kinesis", account.cluster)
+    (done, _), (behind, _), (unread, _) = [disabled_mapping(account, has_read) for has_read in (True, True, False)]
+    for name in (behind, unread):
+        kinesis.put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+    for name in (done, behind, unread):
+        kinesis.delete_stream(StreamName=name)
+    count = partial(discarded, account.cluster, "function", reason="deleted")
+    wait_until(lambda: count(behind) == count(unread) == 1, description="the discards")
+    assert count(done) == 0
+
+
+def test_enabling_a_mapping_that_never_read_counts_the_records_that_expired(tmp_path):
+    cluster = clusters.start(clusters.one_durable_node(tmp_path))
+    try:
+        (name, mapping), node = disabled_mapping(Account(cluster), has_read=False), cluster.nodes[0]
+        connect("kinesis", cluster).put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+        node.stop()
+        set_clock(node, "+2d")
+        node.start().wait_ready()
+        connect("kinesis", cluster).put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+        Account(cluster).functions.update_event_source_mapping(**mapping, Enabled=True)
+        wait_until(lambda: discarded(cluster, "function", name, "expired") == 1, description="the discard")
+    finally:
+        cluster.kill()
+
+
+def test_dead_letters_of_two_fifo_topics_with_one_deduplication_id_both_arrive(account):  # noqa: F811
+    def queue(*statements):
+        attributes = {"FifoQueue": "true"} | ({"Policy": policy(*statements)} if statements else {})
+        url = account.sqs.create_queue(QueueName=unique("queue") + ".fifo", Attributes=attributes)["QueueUrl"]
+        return url, account.sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]["QueueArn"]
+
+    dead, dead_arn = queue(allow("sqs:SendMessage") | {"Principal": {"Service": "sns.amazonaws.com"}})
+    redrive = {"RedrivePolicy": json.dumps({"deadLetterTargetArn": dead_arn})}
+    for _ in range(2):
+        topic = account.sns.create_topic(Name=unique("topic") + ".fifo", Attributes={"FifoTopic": "true"})["TopicArn"]
+        account.sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=queue()[1], Attributes=redrive)
+        account.sns.publish(TopicArn=topic, Message=topic, MessageGroupId="g", MessageDeduplicationId="order-7")
+    read = partial(account.sqs.get_queue_attributes, QueueUrl=dead, AttributeNames=["All"])
+    wait_until(lambda: read()["Attributes"]["ApproximateNumberOfMessages"] == "2", description="both dead letters")
 
 
 def test_discard_degrades_the_health_and_survives_a_restart_but_a_damaged_file_stops_no_node(tmp_path):

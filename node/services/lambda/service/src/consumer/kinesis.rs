@@ -5,6 +5,7 @@
 mod position;
 mod runner;
 mod session;
+mod unread;
 
 use super::{Triggers, function_name};
 use parking_lot::Mutex;

@@ -92,7 +92,13 @@ impl Recipient {
         // Several subscriptions may share a queue, whose messages need different ids.
         let id = entities::message_id(&self.topic, payload.id, number);
         envelope.id = entities::derived_id(self.subscription.id, id.0).0;
-        (envelope.group, envelope.deduplication_id) = (message.group.clone(), message.deduplication_id.clone());
+        // A dead-letter queue may get the publisher's id twice at once: after a backlog, or from several topics.
+        let deduplication_id = |given: &String| match destination {
+            Destination::Endpoint => given.clone(),
+            Destination::DeadLetterQueue => Uuid(envelope.id).to_string(),
+        };
+        envelope.deduplication_id = message.deduplication_id.as_ref().map(deduplication_id);
+        envelope.group = message.group.clone();
         envelope.trace_id = payload.trace_id;
         Ok(envelope)
     }

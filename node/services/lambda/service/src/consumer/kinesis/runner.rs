@@ -1,7 +1,7 @@
 //! Runs one mapping on one partition: decides whether it may read, starts the sessions of its shards, and reports its
 //! backlog and its `LastProcessingResult`.
 
-use super::{KinesisTriggers, session};
+use super::{KinesisTriggers, session, unread};
 use crate::{
     consumer::saves::RESULT_INTERVAL,
     permissions::{RoleSession, versions_of},
@@ -78,6 +78,7 @@ impl Runner {
     pub async fn run(&self) {
         let (environment, mut changes) = (self.node().environment(), self.node().catalog_changes());
         let (mut sessions, mut started) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut previous = None;
         loop {
             changes.borrow_and_update();
             let (source, span) = (self.source(), self.replica.description().span);
@@ -88,6 +89,10 @@ impl Runner {
                 })
                 .map(|shard| shard.index)
                 .collect();
+            if let Some((old, shards)) = previous.take() {
+                unread::report(self, old, shards, &local);
+            }
+            previous = source.clone().map(|source| (source, local.clone()));
             started.retain(|shard| local.contains(shard));
             if local.is_empty() {
                 sessions.clear();

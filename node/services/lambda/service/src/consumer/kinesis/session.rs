@@ -128,7 +128,7 @@ pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Res
     let (from, from_ms) = (progress.done.0.saturating_add(1), mapping.source.start.timestamp_ms().unwrap_or(0));
     let (source_arn, retention_ms) = (mapping.source.arn.as_str().into(), config.retention_ms);
     let shard = stator_lambda_model::trigger::Shard::Kinesis { index, source_arn, retention_ms };
-    let start_number = start_number(&mapping, &progress, retention_ms);
+    let start_number = start_number(&mapping, progress.done.0, retention_ms);
     // A session can run for months, and must not keep an old copy of the stream's shards.
     drop((mapping, stream));
     let mut session = Session {
@@ -157,11 +157,11 @@ pub(super) async fn run(runner: &Runner, config: Arc<Config>, index: u32) -> Res
     session.save_final().await
 }
 
-/// Returns the value for [`Session::start_number`].
-fn start_number(mapping: &KinesisMapping, progress: &TriggerPosition, retention_ms: u64) -> u64 {
+/// Returns the value for [`Session::start_number`]. `done` is the number of the last processed record.
+pub(super) fn start_number(mapping: &KinesisMapping, done: u64, retention_ms: u64) -> u64 {
     let start = &mapping.source.start;
     // Until the first record is read, the position is below records that had expired before the mapping existed.
-    let is_at_horizon = progress.done.0 == 0 && !matches!(start, KinesisStart::Latest(_));
+    let is_at_horizon = done == 0 && !matches!(start, KinesisStart::Latest(_));
     let horizon_ms = if is_at_horizon { mapping.modified_ms.saturating_sub(retention_ms) } else { 0 };
     number_min(horizon_ms.max(start.timestamp_ms().unwrap_or(0)))
 }
