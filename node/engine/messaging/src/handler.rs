@@ -94,6 +94,25 @@ pub trait EntityHandler: Send + Sync + 'static {
     fn push<'a>(&'a self, _batch: &'a Batch, _targets: &'a Targets) -> BoxFuture<'a, Vec<Settlement>> {
         Box::pin(std::future::ready(Vec::new()))
     }
+
+    /// May handle a timer before it is claimed, which saves a write. The future returns whether it has removed the
+    /// timer with a commit. If not, the timer is claimed and [pushed](Self::push).
+    ///
+    /// Another node may do the same meanwhile, so all effects must be safe to repeat.
+    fn fire<'a>(&'a self, _timer: DueTimer, _targets: &'a Targets) -> Option<BoxFuture<'a, bool>> {
+        None
+    }
+}
+
+/// A pushed delivery without a group that is due, and not claimed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DueTimer {
+    /// The entity.
+    pub entity: EntityId,
+    /// The number of the delivery.
+    pub number: u64,
+    /// Its due time, in milliseconds since 1970.
+    pub due_ms: u64,
 }
 
 /// Claimed deliveries of one entity: either the first ones of a group in order, or one without a group.

@@ -30,7 +30,7 @@ mod tests;
 pub use backlog::Backlog;
 pub use client::{DELETED_NAME, Messages, MessagesError};
 pub use delivery::{Route, SEND_TIMEOUT};
-pub use handler::{Batch, Definition, EntityHandler, Kind, RETRY_DELAY_MAX, SENDER_AGE_MAX_MS, retry_delay};
+pub use handler::{Batch, Definition, DueTimer, EntityHandler, Kind, RETRY_DELAY_MAX, SENDER_AGE_MAX_MS, retry_delay};
 pub use receive::ReceiveOptions;
 pub use target::{
     AnyTarget, Attribute, Envelope, Found, Repeatable, SendError, SendResults, Sender, StoreResult, Target, Targets,

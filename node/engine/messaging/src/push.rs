@@ -1,16 +1,20 @@
-//! Pushes one batch: claims it, calls its handler while extending the claim, and settles it.
+//! Pushes one batch: claims it, calls its handler while extending the claim, and settles it. A handler may remove a
+//! timer before it is claimed.
 
 use crate::{
-    Batch, EntityHandler, Messages, MessagesError, Targets, dispatcher::Slot, metrics::KindLabel, retry_delay,
+    Batch, DueTimer, EntityHandler, Messages, MessagesError, Targets, dispatcher::Slot, metrics::KindLabel, retry_delay,
 };
-use futures::future::{Either, select};
+use futures::future::{Either, OptionFuture, join, select};
 use stator_commands::messages::Receive;
 use stator_environment::BoxFuture;
-use stator_messages::{Action, Claim, DueTime, Mode, Refusal, Settlement};
+use stator_messages::{Action, Candidate, Claim, DueTime, Mode, Refusal, Settlement};
 use std::{borrow::Cow, pin::pin, sync::Arc, time::Duration};
 
 /// The time for which a claim hides a batch. After its node has died, the batch waits this long for another.
 const CLAIM_TIMEOUT_MS: u64 = 10_000;
+/// The time after which a timer is claimed although [`EntityHandler::fire`] still runs. Until then, the other due
+/// entries of its token wait.
+const CLAIM_DELAY: Duration = Duration::from_millis(250);
 /// The interval between extensions of a claim. It leaves time for the election of a new leader.
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,6 +25,29 @@ const SETTLE_ATTEMPTS_MAX: u32 = 8;
 pub(crate) async fn run(slot: Slot, handler: Arc<dyn EntityHandler>, due_ms: u64, claiming: Arc<()>) {
     let (dispatcher, kind) = (&slot.dispatcher, handler.kind());
     let (messages, (entity, candidate)) = (&dispatcher.messages, slot.batch.clone());
+    let record_attempts = |count: usize, started_ms: u64| {
+        let (label, delay) = (KindLabel { kind: kind.name }, Duration::from_millis(started_ms.saturating_sub(due_ms)));
+        dispatcher.metrics.pushed.get_or_create(&label).inc_by(count as u64);
+        dispatcher.metrics.push_delay.get_or_create(&label).observe(delay.as_secs_f64());
+    };
+    let (clock, started_ms) = (&messages.environment.clock, messages.environment.clock.wall_ms());
+    let mut firing = match candidate {
+        Candidate::Delivery(number) if clock.is_synchronized() => {
+            handler.fire(DueTimer { entity, number, due_ms }, &dispatcher.targets)
+        }
+        _ => None,
+    };
+    if let Some(attempt) = &mut firing {
+        match messages.environment.timeout(CLAIM_DELAY, attempt).await {
+            Some(true) => {
+                drop(claiming);
+                return record_attempts(1, started_ms);
+            }
+            Some(false) => firing = None,
+            None => {}
+        }
+    }
+
     let (count_max, bytes_max, age_ms) = (kind.batch_count_max, kind.batch_bytes_max, messages.age_ms());
     let claim = Claim {
         mode: Mode::Push,
@@ -30,9 +57,17 @@ pub(crate) async fn run(slot: Slot, handler: Arc<dyn EntityHandler>, due_ms: u64
         timeout_ms: CLAIM_TIMEOUT_MS,
         attempt_id: None,
     };
-    let received = messages.ask(entity, Receive { entity, claim, age_ms }, messages.deadline(REQUEST_TIMEOUT)).await;
-    drop(claiming);
-    dispatcher.progress.send_replace(());
+    let receive = async {
+        let received =
+            messages.ask(entity, Receive { entity, claim, age_ms }, messages.deadline(REQUEST_TIMEOUT)).await;
+        drop(claiming);
+        dispatcher.progress.send_replace(());
+        received
+    };
+    let (received, has_fired) = join(receive, OptionFuture::from(firing)).await;
+    if has_fired == Some(true) {
+        return record_attempts(1, started_ms);
+    }
     let deliveries = match received {
         Ok(received) if received.had_candidates => received.deliveries,
         // The entity is deleted, or its partition is unavailable. Pause, because the entry is still due.
@@ -41,10 +76,7 @@ pub(crate) async fn run(slot: Slot, handler: Arc<dyn EntityHandler>, due_ms: u64
     if deliveries.is_empty() {
         return;
     }
-    let (label, delay_ms) =
-        (KindLabel { kind: kind.name }, messages.environment.clock.wall_ms().saturating_sub(due_ms));
-    dispatcher.metrics.pushed.get_or_create(&label).inc_by(deliveries.len() as u64);
-    dispatcher.metrics.push_delay.get_or_create(&label).observe(Duration::from_millis(delay_ms).as_secs_f64());
+    record_attempts(deliveries.len(), clock.wall_ms());
 
     let batch = Batch { entity, deliveries, age_ms };
     let push = Box::pin(push_in_parts(messages, &*handler, &batch, &dispatcher.targets));

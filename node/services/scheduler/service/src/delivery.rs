@@ -19,7 +19,7 @@ use std::time::Duration;
 const FIRST_SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Schedules {
-    /// Sends a run under the claim of its timer. Returns `false` if it must be stored for [`Schedules::deliver`], which
+    /// Sends a run whose timer is still set. Returns `false` if it must be stored for [`Schedules::deliver`], which
     /// repeats it with the same origin, and decides about retries and dead letters.
     pub async fn send_at_once(&self, batch: &Batch, run: &Run, targets: &Targets) -> bool {
         let (route, by) = (self.route(batch.entity, run, &run.target.arn), self.messages.deadline(FIRST_SEND_TIMEOUT));

@@ -124,12 +124,11 @@ impl Snapshot {
         })
     }
 
-    /// Returns the number of runs whose time has come, but which the timer has neither sent nor stored.
+    /// Returns the number of runs whose scheduled time has come, but which the timer has neither sent nor stored.
     pub fn due_runs(&self, now_ms: u64) -> u64 {
         let Some((schedule, run_ms)) = self.schedule.as_ref().zip(self.progress.next_run_ms) else { return 0 };
-        let reached_ms = now_ms.saturating_sub(offset_ms(self.entity, schedule));
-        let runs = schedule.timing.runs().ok().filter(|_| run_ms <= reached_ms);
-        runs.map_or(0, |runs| 1 + runs.count(run_ms, reached_ms))
+        let runs = schedule.timing.runs().ok().filter(|_| run_ms <= now_ms);
+        runs.map_or(0, |runs| 1 + runs.count(run_ms, now_ms))
     }
 
     /// Returns a commit that cancels the timer, and fails if the entity has changed.

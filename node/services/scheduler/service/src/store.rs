@@ -99,7 +99,7 @@ pub(crate) async fn update(messages: &Messages, new: &Schedule, by: Deadline) ->
         put(old, &Schedule { created_ms, client_token, ..new.clone() }).map(Some)
     };
     let old = modify(messages, entity(new.group_id, &new.name), plan, by).await?;
-    if old.schedule.as_ref().is_some_and(|existing| existing.timing != new.timing) {
+    if next_run_ms(&old, new)? != old.progress.next_run_ms {
         let runs = old.due_runs(messages.environment.clock.wall_ms());
         messages.report_deleted((SCHEDULE.name, &format!("{}/{}", new.group, new.name)), runs);
     }
@@ -129,11 +129,14 @@ pub(crate) async fn commit(
     Ok(())
 }
 
-/// Returns the commit that stores a definition with its timer.
-fn put(old: &Snapshot, new: &Schedule) -> Result<Commit, StoreError> {
-    let next_run_ms = match &old.schedule {
+/// Returns the scheduled time of the next run once `new` is stored.
+fn next_run_ms(old: &Snapshot, new: &Schedule) -> Result<Option<u64>, StoreError> {
+    // A run that waits in its flexible window is before the time of the update.
+    let waiting_ms = old.progress.next_run_ms.filter(|run_ms| *run_ms <= new.modified_ms);
+    Ok(match &old.schedule {
         Some(existing) if existing.timing == new.timing => old.progress.next_run_ms,
         _ if !new.timing.is_enabled => None,
+        Some(existing) if waiting_ms.is_some_and(|run_ms| new.timing.keeps_run(&existing.timing, run_ms)) => waiting_ms,
         _ => {
             let runs = new.timing.runs().map_err(|error| StoreError::Invalid(error.to_string()))?;
             let never = || StoreError::Invalid("The schedule would never run: check its expression and dates.".into());
@@ -141,8 +144,12 @@ fn put(old: &Snapshot, new: &Schedule) -> Result<Commit, StoreError> {
             // Enabling a one-time schedule again must not repeat its run.
             if old.progress.last_run_ms == Some(first_ms) { runs.next(first_ms, first_ms) } else { Some(first_ms) }
         }
-    };
-    let mut commit = old.set_timer(new, Progress { next_run_ms, ..old.progress });
+    })
+}
+
+/// Returns the commit that stores a definition with its timer.
+fn put(old: &Snapshot, new: &Schedule) -> Result<Commit, StoreError> {
+    let mut commit = old.set_timer(new, Progress { next_run_ms: next_run_ms(old, new)?, ..old.progress });
     commit.states.push((DEFINITION_ROW, Some(encode(new))));
     Ok(Commit { priority: Priority::Start, ..commit })
 }

@@ -293,6 +293,21 @@ fn run_that_is_repeated_after_an_update_or_a_timeout_keeps_its_id_and_its_positi
 }
 
 #[test]
+fn schedule_with_a_slow_target_does_not_hold_back_another_of_its_token() {
+    simulate(13, async {
+        let fixture = Fixture::start().await;
+        let mut names = (0..).map(|number| format!("s{number}"));
+        let name = names.find(|name| entity(0, name).token == entity(0, "s").token).expect("a name");
+        fixture.create(&fixture.schedule(PAST, "slow")).await;
+        while fixture.queues.0.lock().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        fixture.create(&Schedule { name, ..fixture.schedule(PAST, "q") }).await;
+        assert_eq!(fixture.runs_after(1).await, 2);
+    });
+}
+
+#[test]
 fn run_that_was_claimed_before_an_outage_is_sent_beyond_its_maximum_age() {
     simulate(9, async {
         let fixture = Fixture::start().await;
@@ -351,6 +366,25 @@ fn runs_that_a_full_schedule_skips_are_counted_as_discarded() {
         let totals = (1..=3).flat_map(|id| fixture.nodes.node(id).environment().discards.totals());
         let of_full = totals.filter(|(cause, _)| cause.resource == "default/s" && cause.reason == "full");
         assert_eq!(of_full.map(|(_, total)| total.count).sum::<u64>(), 2);
+    });
+}
+
+#[test]
+fn update_keeps_a_run_that_waits_in_its_window_unless_it_changes_the_times() {
+    simulate(5, async {
+        let fixture = Fixture::start().await;
+        let mut schedule = fixture.schedule("rate(1 day)", "q");
+        (schedule.timing.start_ms, schedule.timing.window_minutes) = (Some(schedule.modified_ms), Some(600));
+        assert!(offset_ms(entity(0, "s"), &schedule) > 10_000);
+        fixture.create(&schedule).await;
+        assert_eq!(fixture.runs_after(5).await, 0);
+        let deleted = || fixture.messages().environment.discards.totals().iter().map(|(_, all)| all.count).sum::<u64>();
+        (schedule.modified_ms, schedule.timing.end_ms) = (schedule.modified_ms + 5_000, Some(u64::MAX / 2));
+        fixture.update(&schedule).await;
+        assert_eq!((fixture.read().await.progress.next_run_ms, deleted()), (schedule.timing.start_ms, 0));
+        schedule.timing.expression = "rate(2 days)".to_owned();
+        fixture.update(&schedule).await;
+        assert_eq!(deleted(), 1);
     });
 }
 

@@ -1,5 +1,5 @@
-//! Handles the due timers of schedules. A run costs three writes: the timer's claim, the target's append and the
-//! commit of the next timer. It is stored only if its target does not take it at once.
+//! Handles the due timers of schedules. A run costs two writes: the target's append and the commit of the next
+//! timer. The timer is claimed only if these fail or are slow, and the run is stored only if the append fails.
 
 use crate::{
     entities::{OWN_BITS, Progress, Run, SCHEDULE, Snapshot, encode, message, offset_ms},
@@ -12,7 +12,7 @@ use stator_catalog::Catalog;
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_messages::{Action, Commit, DueTime, EntityId, Priority, Refusal, Settlement, Stored};
-use stator_messaging::{Batch, EntityHandler, Kind, Messages, MessagesError, Targets};
+use stator_messaging::{Batch, DueTimer, EntityHandler, Kind, Messages, MessagesError, Targets};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ impl EntityHandler for Schedules {
         Box::pin(async move {
             let pushed = match batch.deliveries.first() {
                 Some(run) if run.delivery.group.is_some() => self.deliver(batch, run, targets).await,
-                Some(timer) => self.fire(batch, timer, targets).await,
+                Some(timer) => self.fire_claimed(batch, timer, targets).await,
                 None => Ok(Vec::new()),
             };
             pushed.unwrap_or_else(|error| {
@@ -53,10 +53,32 @@ impl EntityHandler for Schedules {
             })
         })
     }
+
+    /// An error is left to the attempt under the claim, which logs it and delays the next.
+    fn fire<'a>(&'a self, timer: DueTimer, targets: &'a Targets) -> Option<BoxFuture<'a, bool>> {
+        Some(Box::pin(async move { self.fire_unclaimed(timer, targets).await.unwrap_or(false) }))
+    }
 }
 
 impl Schedules {
-    async fn fire(&self, batch: &Batch, timer: &Stored, targets: &Targets) -> Result<Vec<Settlement>, StoreError> {
+    /// Makes the first attempt of a run. A timer with another due time has had one.
+    async fn fire_unclaimed(&self, timer: DueTimer, targets: &Targets) -> Result<bool, StoreError> {
+        let (DueTimer { entity, number, due_ms }, by) = (timer, self.messages.deadline(TIMEOUT));
+        let old = store::read(&self.messages, entity, by).await?;
+        let Some((schedule, run_ms)) = old.schedule.as_ref().zip(old.progress.next_run_ms) else { return Ok(false) };
+        let batch = Batch { entity, deliveries: Vec::new(), age_ms: self.messages.age_ms() };
+        Ok(old.progress.timer == Some(number)
+            && due_ms == run_ms.saturating_add(offset_ms(entity, schedule))
+            && self.has_active_group(schedule, by).await?
+            && self.run(&batch, &old, schedule, run_ms, targets).await?)
+    }
+
+    async fn fire_claimed(
+        &self,
+        batch: &Batch,
+        timer: &Stored,
+        targets: &Targets,
+    ) -> Result<Vec<Settlement>, StoreError> {
         let by = self.messages.deadline(TIMEOUT);
         let old = store::read(&self.messages, batch.entity, by).await?;
         let Some(schedule) = old.schedule.as_ref().filter(|_| old.progress.timer == Some(timer.id.number)) else {
@@ -64,7 +86,9 @@ impl Schedules {
         };
         match old.progress.next_run_ms {
             Some(run_ms) if self.has_active_group(schedule, by).await? => {
-                return self.run(batch, &old, schedule, run_ms, targets).await;
+                if !self.run(batch, &old, schedule, run_ms, targets).await? {
+                    return Ok(batch.retry_all());
+                }
             }
             // The schedule is complete only when its last run has been delivered or given up.
             None if old.deliveries > 1 => return Ok(batch.retry_all()),
@@ -82,6 +106,7 @@ impl Schedules {
     }
 
     /// Sends or stores the timer's run, and sets the next timer. The commit's state version makes it take effect once.
+    /// Returns `false` if the run must wait.
     async fn run(
         &self,
         batch: &Batch,
@@ -89,7 +114,7 @@ impl Schedules {
         schedule: &Schedule,
         run_ms: u64,
         targets: &Targets,
-    ) -> Result<Vec<Settlement>, StoreError> {
+    ) -> Result<bool, StoreError> {
         let Messages { tables, environment, .. } = &self.messages;
         let runs = schedule.timing.runs().map_err(|error| StoreError::Invalid(error.to_string()))?;
         let [reached_ms, reached_by_age_ms] = [environment.clock.wall_ms(), batch.age_ms]
@@ -99,7 +124,7 @@ impl Schedules {
         // Completion is final, so a clock that has jumped forward must not cause it. The run waits too, because a timer
         // for the next one would be due at once.
         if progress.next_run_ms.is_none() && runs.next(run_ms, reached_by_age_ms).is_some() {
-            return Ok(batch.retry_all());
+            return Ok(false);
         }
         // It only replaces a timer, which must also work while the group is beyond its share of the quota.
         let without_run = Commit { priority: Priority::Exempt, ..old.set_timer(schedule, progress) };
@@ -135,6 +160,6 @@ impl Schedules {
             let name = format!("{}/{}", schedule.group, schedule.name);
             self.messages.report_skipped((SCHEDULE.name, &name), skipped, is_full);
         }
-        Ok(Vec::new())
+        Ok(true)
     }
 }

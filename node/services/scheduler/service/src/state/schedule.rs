@@ -87,6 +87,12 @@ impl Timing {
         let expression = Expression::parse(&self.expression, &self.zone)?;
         Ok(Runs { expression, start_ms: self.start_ms, end_ms: self.end_ms.unwrap_or(u64::MAX) })
     }
+
+    /// Returns whether the run of `old` at `run_ms` is also one of this timing.
+    pub fn keeps_run(&self, old: &Timing, run_ms: u64) -> bool {
+        (&self.expression, &self.zone, self.start_ms) == (&old.expression, &old.zone, old.start_ms)
+            && self.end_ms.is_none_or(|end_ms| run_ms <= end_ms)
+    }
 }
 
 impl Runs {
