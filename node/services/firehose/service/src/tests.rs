@@ -550,13 +550,17 @@ fn expired_record_is_counted_when_the_node_dies_after_it_wrote_the_later_ones() 
             let records = vec![NewRecord { record, explicit_hash_key: None, lineage: Lineage::NONE }];
             stator_kinesis_service::shards::put(messages, &source, records, messages.deadline(TIMEOUT)).await.unwrap();
         };
-        put(fixture.messages(), "0").await;
-        fixture.nodes.set_clocks_ahead(direct_put::SETTINGS.retention_ms as i64 + 60_000);
-        fixture.nodes.restart(1).await;
-        put(fixture.messages(), "1").await;
+        // The second record is close to its expiry, so that it shares a batch with the first.
+        for (data, ahead_ms) in [("0", 600_000), ("1", direct_put::SETTINGS.retention_ms as i64 + 60_000)] {
+            put(fixture.messages(), data).await;
+            fixture.nodes.set_clocks_ahead(ahead_ms);
+            fixture.nodes.restart(1).await;
+        }
+        stream.destination.interval_s = 900;
         bucket.set_fault(Fault::HangAfterWrite);
         fixture.change(FirehoseChange::Update { id: 1, version: 1, destination: stream.destination.into() }).await;
         bucket.wait_for_faults(1).await;
+        assert_eq!(fixture.discarded(), 0);
         bucket.set_fault(Fault::None);
         fixture.nodes.restart(1).await;
         wait_until("the commit", async || fixture.metric("delivered_records_total") > 0.0).await;

@@ -439,6 +439,7 @@ mod tests {
         let requests = effects.implied_requests.into_keys().map(|(path, method)| format!("{method} {path}"));
         let expected = [
             "POST /restapis/a/deployments",
+            "DELETE /restapis/a/deployments/d",
             "POST /restapis/a/deployments/e",
             "POST /restapis/a/models",
             "POST /restapis/a/models/M",
