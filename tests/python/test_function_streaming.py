@@ -134,6 +134,23 @@ def test_function_runs_at_once_while_a_slow_one_has_a_backlog(node, functions):
         assert [call.result()["Payload"].read() for call in calls] == [b'"slow"'] * 5
 
 
+def test_function_keeps_its_instance_and_passes_a_large_one_that_waits_for_room(node, functions):
+    busy, small = create(functions, "busy", WAITS, MemorySize=128), create(functions, "small", ECHO, MemorySize=128)
+    large, started = create(functions, "large", ECHO), 'stator_functions_cold_starts_total{{function="{}"}}'.format
+    functions.invoke(FunctionName=small)
+    with concurrent.futures.ThreadPoolExecutor(2) as threads:
+        threads.submit(lambda_client(node).invoke, FunctionName=busy, Payload='"busy"')
+        try:
+            wait_until(lambda: node.metric(started(busy)) == 1)
+            waiting = threads.submit(lambda_client(node).invoke, FunctionName=large)
+            wait_until(lambda: queued(node) == 1)
+            functions.invoke(FunctionName=small)
+            assert node.metric(started(small)) == 1
+        finally:
+            create_table(node.client(), "busy")
+        assert waiting.result()["StatusCode"] == 200
+
+
 def test_event_waits_for_an_instance_of_a_full_node(node, functions):
     name = create(functions, "turns", WAITS)
     with concurrent.futures.ThreadPoolExecutor(1) as threads:

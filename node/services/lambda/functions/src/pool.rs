@@ -148,7 +148,7 @@ impl Pool {
     }
 
     /// Reserves capacity for a new instance. If the pool is full, evicts the on-demand instances that have been idle
-    /// longest.
+    /// longest, unless the instance would still not fit.
     ///
     /// An instance for `key` may have become idle since the caller's [`Pool::take`]. It is offered to `reuse` before
     /// its eviction, because replacing it would cost a cold start.
@@ -166,11 +166,19 @@ impl Pool {
                 if state.closed {
                     return Err(RunError::Closed);
                 }
-                if self.has_capacity(&state, u64::from(memory_mb)) {
+                if self.has_capacity(state.leases.len(), state.memory_mb, memory_mb) {
                     return Ok(T::from(self.lease(&mut state, key, u64::from(memory_mb))));
                 }
-                let oldest = state.idle.iter().position(|idle| !idle.instance.deployment.is_provisioned);
-                oldest.and_then(|at| state.idle.remove(at)).map(|idle| idle.instance)
+                let is_evictable = |idle: &IdleInstance| !idle.instance.deployment.is_provisioned;
+                let sizes =
+                    state.idle.iter().filter(|idle| is_evictable(idle)).map(|idle| idle.instance.lease().memory_mb);
+                let (kept, kept_mb) =
+                    (state.leases.len() - sizes.clone().count(), state.memory_mb - sizes.sum::<u64>());
+                let oldest = state.idle.iter().position(is_evictable);
+                oldest
+                    .filter(|_| self.has_capacity(kept, kept_mb, memory_mb))
+                    .and_then(|at| state.idle.remove(at))
+                    .map(|idle| idle.instance)
             };
             let evicting = evicted.is_some();
             let wall_ms = self.environment.clock.wall_ms();
@@ -187,9 +195,9 @@ impl Pool {
         }
     }
 
-    fn has_capacity(&self, state: &State, memory_mb: u64) -> bool {
-        state.leases.is_empty()
-            || state.leases.len() < self.instances_max && state.memory_mb + memory_mb <= self.memory_max_mb
+    /// Returns whether an instance fits beside `count` others that have `used_mb` together.
+    fn has_capacity(&self, count: usize, used_mb: u64, memory_mb: u32) -> bool {
+        count == 0 || count < self.instances_max && used_mb + u64::from(memory_mb) <= self.memory_max_mb
     }
 
     /// Returns whether an instance is being stopped, in which case capacity will be free soon.

@@ -9,6 +9,7 @@ use crate::{
     exchange::{Exchange, InitOutcome},
     instance::Instance,
     pool::{InstanceKey, Lease},
+    queue::Waiter,
     report::Fault,
     runner::RunnerInner,
     starter::StartingInstance,
@@ -251,8 +252,9 @@ impl RunnerInner {
             Err(RunError::NoCapacity) => {
                 let deadline = self.environment.clock.elapsed() + WAIT_TIMEOUT;
                 let options = WaitOptions { deadline, cancelled: CancellationToken::new(), is_background: true };
-                let function = Holder::of(&deployment.function_id);
-                self.queue.wait(&options, (function, 0), &self.pool.available, async {}, reserve, || None).await?
+                let (function, memory_mb) = (Holder::of(&deployment.function_id), deployment.memory_mb);
+                let entry = Waiter { function, payload_bytes: 0, memory_mb };
+                self.queue.wait(&options, entry, &self.pool.available, async {}, reserve, || None).await?
             }
             reserved => reserved?,
         };

@@ -1,6 +1,7 @@
 //! The queue in which invocations wait for an instance while the node is full or their function has its share.
 //!
 //! Only the first invocation with a share asks the pool for an instance, so small functions cannot starve a large one.
+//! While it does not fit, smaller ones pass it. Its share limits theirs, so the pool drains for it.
 //! Synchronous and background invocations are two classes that take turns, so neither starves the other. Within a
 //! class, functions take turns, and the invocations of each start in order of arrival.
 
@@ -10,12 +11,23 @@ use crate::{
     metrics::Metrics,
 };
 use stator_environment::{Environment, FairPool, Holder, Share};
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::ready,
+    ops::ControlFlow::{self, Break, Continue},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::Notify;
 
 pub(crate) struct WaitQueue {
     /// Held by the first invocation. Only the next of each class waits for it, so the classes alternate.
     first: tokio::sync::Mutex<()>,
+    /// The memory of the first invocation in MiB, once it has found no room.
+    blocked_mb: AtomicU32,
     synchronous: Class,
     background: Class,
     environment: Environment,
@@ -30,6 +42,13 @@ struct Class {
     invocations: FairPool,
     /// For the invocations' payloads.
     bytes: FairPool,
+}
+
+/// An invocation, or the start of a provisioned instance.
+pub(crate) struct Waiter {
+    pub function: Holder,
+    pub payload_bytes: usize,
+    pub memory_mb: u32,
 }
 
 /// Counts an invocation as queued until it is dropped.
@@ -49,7 +68,14 @@ impl WaitQueue {
             invocations: FairPool::new(2 * settings.queued_max),
             bytes: FairPool::new(2 * settings.queued_bytes_max),
         });
-        WaitQueue { first: tokio::sync::Mutex::new(()), synchronous, background, environment, metrics }
+        WaitQueue {
+            first: tokio::sync::Mutex::new(()),
+            blocked_mb: AtomicU32::new(0),
+            synchronous,
+            background,
+            environment,
+            metrics,
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -60,45 +86,56 @@ impl WaitQueue {
         self.len() == 0
     }
 
-    /// Queues an invocation whose payload has `bytes` bytes. Once `share` is ready and it is the first, calls
-    /// `acquire`, and again after each notification of `available`, until the result is not [`RunError::NoCapacity`].
-    /// Until then, calls `take_provisioned` instead, because other functions cannot use a provisioned instance.
+    /// Queues an invocation. Once `share` is ready and it is the first, or smaller than a first one that does not fit,
+    /// calls `acquire` after each notification of `available`, until the result is not [`RunError::NoCapacity`]. Until
+    /// then, calls `take_provisioned` instead, because other functions cannot use a provisioned instance.
     ///
     /// # Errors
     /// `NoCapacity` if the function has its share of the class, the deadline passes or the wait is cancelled.
     pub async fn wait<T, F: Future<Output = Result<T, RunError>>>(
         &self,
         options: &WaitOptions,
-        (function, bytes): (Holder, usize),
+        Waiter { function, payload_bytes, memory_mb }: Waiter,
         available: &Notify,
         share: impl Future<Output = ()>,
         acquire: impl Fn() -> F,
         take_provisioned: impl Fn() -> Option<T>,
     ) -> Result<T, RunError> {
         let class = if options.is_background { &self.background } else { &self.synchronous };
-        let mut entry = self.enter(class, function, bytes).ok_or(RunError::NoCapacity)?;
+        let mut entry = self.enter(class, function, payload_bytes).ok_or(RunError::NoCapacity)?;
         let waiting = async {
-            let mut locking = pin!(async {
+            let admission = async {
                 let next = class.next_of_function.take(function, 1).await;
                 share.await;
+                next
+            };
+            let _next = match unless(admission, available, || ready(take_provisioned())).await {
+                Continue(next) => next,
+                Break(instance) => return Ok(instance),
+            };
+            let locking = async {
                 let turn = class.turn.take(function, 1).await;
-                (self.first.lock().await, turn, next)
-            });
-            let _first = loop {
-                let notified = available.notified();
-                if let Some(instance) = take_provisioned() {
-                    return Ok(instance);
+                let first = self.first.lock().await;
+                self.blocked_mb.store(0, Ordering::Relaxed);
+                (first, turn)
+            };
+            let pass = || async {
+                match memory_mb < self.blocked_mb.load(Ordering::Relaxed) {
+                    true => acquire().await.ok(),
+                    false => take_provisioned(),
                 }
-                tokio::select! {
-                    biased;
-                    first = &mut locking => break first,
-                    () = notified => {}
-                }
+            };
+            let _first = match unless(locking, available, pass).await {
+                Continue(first) => first,
+                Break(instance) => return Ok(instance),
             };
             loop {
                 // Subscribe before the attempt, so that an instance that becomes free in between is not missed.
                 let notified = available.notified();
                 match acquire().await {
+                    Err(RunError::NoCapacity) if self.blocked_mb.swap(memory_mb, Ordering::Relaxed) != memory_mb => {
+                        available.notify_waiters();
+                    }
                     Err(RunError::NoCapacity) => notified.await,
                     result => return result,
                 }
@@ -126,6 +163,26 @@ impl WaitQueue {
         self.metrics.queued_bytes.inc_by(bytes as i64);
         self.metrics.queued_invocations.inc();
         Some(Entry { queue: self, _shares, bytes, since: self.environment.clock.elapsed(), outcome: "cancelled" })
+    }
+}
+
+/// Waits for `future`, unless `attempt` succeeds first. That runs now, and after each notification of `available`.
+async fn unless<G, T, F: Future<Output = Option<T>>>(
+    future: impl Future<Output = G>,
+    available: &Notify,
+    attempt: impl Fn() -> F,
+) -> ControlFlow<T, G> {
+    let mut future = pin!(future);
+    loop {
+        let notified = available.notified();
+        if let Some(instance) = attempt().await {
+            return Break(instance);
+        }
+        tokio::select! {
+            biased;
+            output = &mut future => return Continue(output),
+            () = notified => {}
+        }
     }
 }
 
@@ -177,7 +234,7 @@ mod tests {
 
         async fn wait_as(&self, function: &str, options: &WaitOptions, bytes: usize) -> Option<u32> {
             let acquire = || std::future::ready(self.free.lock().pop().ok_or(RunError::NoCapacity));
-            let entry = (Holder::of(function), bytes);
+            let entry = Waiter { function: Holder::of(function), payload_bytes: bytes, memory_mb: 128 };
             self.queue.wait(options, entry, &self.available, async {}, acquire, || None).await.ok()
         }
 
@@ -246,7 +303,8 @@ mod tests {
         let (fixture, provisioned) = (Fixture::new(), Mutex::new(None));
         let (options, full) = (fixture.options(3_600), || std::future::ready(Err(RunError::NoCapacity)));
         let mut first = pin!(fixture.wait(&options, 1));
-        let (entry, take) = ((Holder::of("g"), 1), || provisioned.lock().take());
+        let (entry, take) =
+            (Waiter { function: Holder::of("g"), payload_bytes: 1, memory_mb: 128 }, || provisioned.lock().take());
         let mut second = pin!(fixture.queue.wait(&options, entry, &fixture.available, async {}, full, take));
         assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
         *provisioned.lock() = Some(7);

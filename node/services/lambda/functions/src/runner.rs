@@ -16,7 +16,7 @@ use crate::{
     metrics::Metrics,
     pool::{InstanceKey, Lease, Pool},
     provisioned::{ProvisionedCount, ProvisionedInstances, ProvisionedTarget},
-    queue::WaitQueue,
+    queue::{WaitQueue, Waiter},
     report::Fault,
     starter::{Starter, StartingInstance},
 };
@@ -285,7 +285,7 @@ impl RunnerInner {
             }
         }
         let options = invocation.wait.as_ref().ok_or(RunError::NoCapacity)?;
-        let (entry, mut share) = ((function, invocation.payload.len()), None);
+        let (entry, mut share) = (Waiter { function, payload_bytes: invocation.payload.len(), memory_mb }, None);
         let take_share = async { share = Some(self.pool.shares.take(function, size).await) };
         let acquired = self.queue.wait(options, entry, &self.pool.available, take_share, attempt, take_provisioned);
         Ok((acquired.await?, share))
