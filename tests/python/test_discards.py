@@ -104,16 +104,20 @@ def test_deleting_a_stream_counts_only_for_a_mapping_with_unread_records(account
     assert count(done) == 0
 
 
-def test_enabling_a_mapping_that_never_read_counts_the_records_that_expired(tmp_path):
+@pytest.mark.parametrize("hours", [24, 168])
+def test_mapping_that_never_read_counts_the_records_that_expired(tmp_path, hours):
     cluster = clusters.start(clusters.one_durable_node(tmp_path))
     try:
         (name, mapping), node = disabled_mapping(Account(cluster), has_read=False), cluster.nodes[0]
-        connect("kinesis", cluster).put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+        kinesis = connect("kinesis", cluster)
+        kinesis.increase_stream_retention_period(StreamName=name, RetentionPeriodHours=hours)
+        kinesis.put_record(StreamName=name, PartitionKey="k", Data=b"{}")
         node.stop()
         set_clock(node, "+2d")
         node.start().wait_ready()
-        connect("kinesis", cluster).put_record(StreamName=name, PartitionKey="k", Data=b"{}")
-        Account(cluster).functions.update_event_source_mapping(**mapping, Enabled=True)
+        kinesis.put_record(StreamName=name, PartitionKey="k", Data=b"{}")
+        Account(cluster).functions.update_event_source_mapping(**mapping, Enabled=hours == 24)
+        kinesis.decrease_stream_retention_period(StreamName=name, RetentionPeriodHours=24)
         wait_until(lambda: discarded(cluster, "function", name, "expired") == 1, description="the discard")
     finally:
         cluster.kill()
