@@ -257,6 +257,9 @@ def test_replies_leave_out_the_environment_of_a_denied_function(web_node):
     assert "Environment" not in client.get_function(FunctionName=function.name)["Configuration"]
     assert "Environment" not in client.publish_version(FunctionName=function.name)
     assert "Environment" not in client.update_function_configuration(FunctionName=function.name, Timeout=5)
+    alias = function.client.create_alias(FunctionName=function.name, Name="live", FunctionVersion="1")["AliasArn"]
+    client = create_user(web_node, allow("lambda:*"), deny("lambda:GetFunctionConfiguration", alias)).client("lambda")
+    assert "Environment" not in client.get_function(FunctionName=alias)["Configuration"]
 
 
 def table_source(cluster):
@@ -362,12 +365,12 @@ def test_rule_for_executions_is_refused_by_a_deny_of_any_possible_execution(web_
         client = create_user(web_node, allow("events:*"), denial).client("events")
         client.put_rule(Name=unique("rule"), State="DISABLED", EventPattern='{"source": ["aws.states"]}')
 
-    for resource in ["execution:shared:hr-*", "execution:payroll*:*", "execution:a?c:*", "exec*"]:
+    for resource in ["*:*:execution:shared:hr-*", "*:*:execution:a?c*:*", "*:*:exec*", "*payroll*", "*:payroll:*"]:
         with denied("states:DescribeExecution"):
-            put(deny("states:*", f"arn:aws:states:*:*:{resource}"))
+            put(deny("states:*", f"arn:aws:states:{resource}"))
     with denied("states:DescribeExecution"):
         put(deny("states:*", **IS_SECRET))
-    for resource in ["*:*:stateMachine:payroll", "*:*:activity:*", "eu-north-9:*:execution:*"]:
+    for resource in ["*:*:stateMachine:payroll", "*:*:activity:*", "eu-north-9:*:execution:*", "*-nowhere-*:*:*:*"]:
         put(deny("states:*", f"arn:aws:states:{resource}"))
 
 
@@ -393,6 +396,26 @@ def test_deny_of_an_operation_on_the_tags_of_a_stream_stops_its_synonym(web_node
     refuses(web_node, "kinesis:UntagResource", lambda it: it.remove_tags_from_stream(StreamName=name, TagKeys=["a"]))
     refuses(web_node, "kinesis:AddTagsToStream", lambda it: it.tag_resource(ResourceARN=arn, Tags={"a": "b"}))
     refuses(web_node, "kinesis:ListTagsForResource", lambda it: it.list_tags_for_stream(StreamName=name))
+    refuses(web_node, "kinesis:TagResource", lambda it: it.create_stream(StreamName=unique("s"), Tags={"a": "b"}))
+
+
+def test_deny_of_an_operation_on_the_tags_of_a_log_group_stops_its_synonym(web_node):
+    name, arn = create_log_group(web_node)
+    refuses(web_node, "logs:UntagResource", lambda it: it.untag_log_group(logGroupName=name, tags=["a"]))
+    refuses(web_node, "logs:TagLogGroup", lambda it: it.tag_resource(resourceArn=arn, tags={"a": "b"}))
+    refuses(web_node, "logs:TagResource", lambda it: it.create_log_group(logGroupName=unique("g"), tags={"a": "b"}))
+
+
+def test_mapping_with_a_future_destination_is_refused_by_a_deny_of_a_tag(web_node):
+    (source, _), function = table_source(web_node), Function(web_node, Role=create_role(web_node, allow("*")))
+    later = {"dynamodb:PutItem": "table/later", "lambda:InvokeFunction": "function:later"}
+    for action, resource in later.items():
+        client = create_user(web_node, allow("*"), deny(action, **IS_SECRET)).client("lambda")
+        destination = {"Destination": f"arn:aws:{action.split(':')[0]}:{web_node.region}:{ACCOUNT}:{resource}"}
+        with denied(resource):
+            client.create_event_source_mapping(
+                FunctionName=function.name, DestinationConfig={"OnFailure": destination}, **source
+            )
 
 
 def test_deny_of_publishing_stops_an_update_that_publishes(web_node):
@@ -417,6 +440,19 @@ def test_deny_of_changing_permissions_stops_the_replacement_of_a_policy(web_node
     refuses(web_node, "sqs:RemovePermission", lambda it: it.set_queue_attributes(**queue))
     topic = {"TopicArn": connect("sns", web_node).create_topic(Name=unique("t"))["TopicArn"], "AttributeName": "Policy"}
     refuses(web_node, "sns:AddPermission", lambda it: it.set_topic_attributes(**topic, AttributeValue=""))
+
+
+def test_deny_of_adding_permissions_stops_a_creation_with_a_policy(web_node):
+    def public(action):
+        return {"Attributes": {"Policy": policy(allow(action) | {"Principal": "*"})}}
+
+    refuses(web_node, "sqs:AddPermission", lambda it: it.create_queue(QueueName="open", **public("sqs:SendMessage")))
+    refuses(web_node, "sns:AddPermission", lambda it: it.create_topic(Name="open", **public("sns:Publish")))
+
+
+def test_deny_of_updating_the_description_of_a_role_stops_update_role(web_node):
+    role = {"RoleName": create_role(web_node).split("/")[-1], "Description": "new"}
+    refuses(web_node, "iam:UpdateRoleDescription", lambda it: it.update_role(**role))
 
 
 def test_sessions_of_rules_schedules_and_child_starts_have_their_time_of_issue(web_node):

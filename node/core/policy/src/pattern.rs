@@ -100,15 +100,46 @@ impl Pattern {
 
     /// Returns whether any text that starts with `prefix` matches.
     pub(crate) fn matches_any_with(&self, prefix: &str) -> bool {
-        glob_start(&self.bytes, prefix)
+        let (mut pattern, mut text) = (self.bytes.iter(), prefix.bytes().peekable());
+        while let Some(byte) = text.next() {
+            match pattern.next() {
+                Some(&ANY_SEQUENCE) => return true,
+                Some(&ANY_CHARACTER) => while text.next_if(|byte| byte & 0xC0 == 0x80).is_some() {},
+                Some(&expected) if expected == byte => {}
+                _ => return false,
+            }
+        }
+        true
     }
 
-    /// Returns whether any ARN matches that starts with `head`, its first five parts, and continues with `prefix`. The
-    /// wildcards that match `head` end with it, or `arn:aws:states:*:*:activity:*` would cover every other type too.
-    pub(crate) fn matches_any_arn_with(&self, head: &str, prefix: &str, budget: &Budget) -> bool {
-        let mut splits = (0..=self.bytes.len()).rev().map(|at| self.bytes.split_at(at));
-        let split = splits.find(|(start, _)| start.ends_with(b":") && glob(start, head.as_bytes(), budget, u8::eq));
-        split.is_some_and(|(_, rest)| glob_start(rest, prefix))
+    /// Returns whether any text matches that has a name without `:` and `/` in place of each `*` of `template`.
+    pub(crate) fn matches_any_name_in(&self, template: &str, budget: &Budget) -> bool {
+        let template = template.as_bytes();
+        // For each position in the template: whether the part of the pattern that was read can end there.
+        let mut reached = Vec::from_iter((0..=template.len()).map(|at| at == 0));
+        for &byte in self.bytes.iter().take_while(|_| budget.spend(template.len())) {
+            let mut next = vec![false; reached.len()];
+            for at in 0..reached.len() {
+                let previous = at.checked_sub(1).map(|before| (template[before], reached[before], next[before]));
+                let (consumed, was_reached, is_reached) = previous.unwrap_or_default();
+                next[at] = match byte {
+                    ANY_SEQUENCE => reached[at] || is_reached,
+                    _ if reached[at] && template.get(at) == Some(&b'*') && !matches!(byte, b':' | b'/') => true,
+                    _ if consumed == b'*' => is_reached,
+                    _ => was_reached && (byte == consumed || byte == ANY_CHARACTER),
+                };
+            }
+            if !next.contains(&true) {
+                return false;
+            }
+            reached = next;
+        }
+        reached[template.len()]
+    }
+
+    /// Returns whether the sixth part of an ARN's pattern is `name`.
+    pub(crate) fn has_resource_type(&self, name: &str) -> bool {
+        self.bytes.split(|byte| *byte == b':').nth(5) == Some(name.as_bytes())
     }
 
     /// Like [`Pattern::matches`], but ignores the case of ASCII letters.
@@ -147,20 +178,6 @@ impl Pattern {
 /// Returns whether `text` has all six parts of an ARN.
 pub(crate) fn is_complete_arn(text: &str) -> bool {
     text.splitn(ARN_PARTS, ':').count() == ARN_PARTS
-}
-
-/// Returns whether `pattern` matches any text that starts with `prefix`.
-fn glob_start(pattern: &[u8], prefix: &str) -> bool {
-    let (mut pattern, mut text) = (pattern.iter(), prefix.bytes().peekable());
-    while let Some(byte) = text.next() {
-        match pattern.next() {
-            Some(&ANY_SEQUENCE) => return true,
-            Some(&ANY_CHARACTER) => while text.next_if(|byte| byte & 0xC0 == 0x80).is_some() {},
-            Some(&expected) if expected == byte => {}
-            _ => return false,
-        }
-    }
-    true
 }
 
 fn glob(pattern: &[u8], text: &[u8], budget: &Budget, is_same: impl Fn(&u8, &u8) -> bool) -> bool {

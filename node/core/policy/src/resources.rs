@@ -10,8 +10,10 @@ use crate::{
 };
 
 const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
-/// The last part of the ARN that stands for all executions of all state machines.
-const ALL_EXECUTIONS: &str = "execution:*:*";
+/// The end of the ARN that stands for all executions of all state machines.
+const ALL_EXECUTIONS: &str = ":execution:*:*";
+/// Wildcards match colons, so a pattern for one of these types also matches the executions of a machine with that name.
+const OTHER_WORKFLOW_TYPES: [&str; 4] = ["stateMachine", "activity", "express", "mapRun"];
 const EXECUTE_API_ARN_PREFIX: &str = "arn:aws:execute-api:";
 
 /// The resources that a statement covers. They are case-sensitive.
@@ -80,13 +82,14 @@ impl Resources {
         // or `/admin/x:API/y` would be allowed in every other API.
         let escaped = if is_forbidden_list { None } else { escape_colons_in_path(resource) };
         let s3_prefix = resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX));
-        let executions = resource.strip_suffix(ALL_EXECUTIONS).filter(|_| is_forbidden_list);
         let matches = |pattern: &Pattern| match (&escaped, s3_prefix) {
             (Some(escaped), _) => pattern.matches_arn(resource, budget) || pattern.matches(escaped, budget),
-            (None, None) => {
-                pattern.matches(resource, budget)
-                    || executions.is_some_and(|head| pattern.matches_any_arn_with(head, "execution:", budget))
+            (None, None) if is_forbidden_list && resource.ends_with(ALL_EXECUTIONS) => {
+                !OTHER_WORKFLOW_TYPES.iter().any(|name| pattern.has_resource_type(name))
+                    && pattern.matches_any_name_in(resource, budget)
+                    || pattern.matches(resource, budget)
             }
+            (None, None) => pattern.matches(resource, budget),
             (None, Some(prefix)) if is_forbidden_list => pattern.matches_any_with(prefix),
             (None, Some(prefix)) => pattern.matches_all_with(prefix, budget),
         };

@@ -203,6 +203,9 @@ pub(crate) fn update_role(request: &Request<'_>) -> Result<Plan, QueryError> {
     let wire::UpdateRoleRequest { description, max_session_duration, .. } = request.input()?;
     let entity = request.target()?;
     let id = modifiable_id(&entity)?;
+    if description.is_some() {
+        request.check_not_denied("UpdateRoleDescription", &entity)?;
+    }
     let update = Update::ConfigureRole { description, session_seconds_max: max_session_duration };
     Ok(request.respond(&wire::UpdateRoleResponse {})?.after(entity.allowed, IamChange::Update { id, update }))
 }

@@ -27,6 +27,13 @@ const SERVICE: &str = "logs";
 /// No log group has a longer name.
 const GROUP_NAME_BYTES_MAX: usize = 512;
 
+/// Operations that do the same, on the ARN of a group and on that of its streams. A `Deny` of one stops both.
+const SYNONYMS: [[Operation; 2]; 3] = [
+    [Operation::TagResource, Operation::TagLogGroup],
+    [Operation::UntagResource, Operation::UntagLogGroup],
+    [Operation::ListTagsForResource, Operation::ListTagsLogGroup],
+];
+
 /// A log group, or one of its streams, as an IAM resource.
 struct GroupResource<'a> {
     name: String,
@@ -106,13 +113,18 @@ pub(crate) async fn authorize(
     let change = tag_change(operation, &call.admitted()?.body.bytes).unwrap_or_default();
     let keys = if change.remove.is_empty() { Keys::tagging(&change.set) } else { Keys::untagging(&change.remove) };
     let allowed = call.authorize_fields_with(action(operation), fields, resource, &keys)?;
-    if operation == Operation::CreateLogGroup && !change.set.is_empty() {
-        // As at AWS, either of the two actions allows creating a group with tags.
-        let group = resource(&call.gateway.owner()?, &call.string_field("logGroupName")?.unwrap_or_default());
-        if !call.is_allowed(action(Operation::TagLogGroup), &group, &keys) {
-            call.authorize_with(action(Operation::TagResource), &GroupResource { stream: None, ..group }, &keys)?;
-        }
+    let is_tagged_creation = operation == Operation::CreateLogGroup && !change.set.is_empty();
+    let included = if is_tagged_creation { Operation::TagResource } else { operation };
+    let Some(&[newer, older]) = SYNONYMS.iter().find(|pair| pair.contains(&included)) else { return Ok(allowed) };
+    let group = resource(&call.gateway.owner()?, &call.string_field(fields[0])?.unwrap_or_default());
+    let streams = GroupResource { name: group.name.clone(), stream: Some(""), ..group };
+    let group = GroupResource { stream: None, ..group };
+    // As at AWS, either of the two actions allows creating a group with tags.
+    if is_tagged_creation && !call.is_allowed(action(older), &streams, &keys) {
+        call.authorize_with(action(newer), &group, &keys)?;
     }
+    call.check_not_denied(action(newer), &group, &keys)?;
+    call.check_not_denied(action(older), &streams, &keys)?;
     Ok(allowed)
 }
 

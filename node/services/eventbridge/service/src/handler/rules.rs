@@ -15,9 +15,9 @@ use stator_eventbridge_model::{
     },
     state::{DEFAULT_BUS, RuleChange, RuleSettings},
 };
-use stator_gateway::{ANY_RESOURCE, Action, EVERY_VALUE, Keys, Resource, Tagged, WithAnyTags};
+use stator_gateway::{ANY_RESOURCE, Action, EVERY_VALUE, Keys, Resource, WithAnyTags};
 use stator_object_events_service::state::{NotifyingBuckets, bucket_arn};
-use stator_step_functions_model::state::{Workflows, execution_arn};
+use stator_step_functions_model::state::execution_arn;
 
 const SOURCE_KEY: &str = "events:source";
 const DETAIL_TYPE_KEY: &str = "events:detail-type";
@@ -62,14 +62,10 @@ impl Request<'_> {
     /// Services send events about all their resources to the default bus: the input and output of executions, and the
     /// keys of objects. AWS asks for no permission on those resources, so only a `Deny` counts.
     fn check_service_events_not_denied(&self, rule: Named<'_>, settings: &RuleSettings) -> Answer<()> {
-        // In both cases, `*` stands for the resources that are created later.
+        // In both cases, `*` includes the resources that are created later.
         if rule.bus == DEFAULT_BUS && settings.can_match_executions() {
-            let describing = Action { service: "states", name: "DescribeExecution" };
-            for machine in self.catalog.section::<Workflows>().machines.values() {
-                let executions = Tagged(execution_arn(&self.owner, &machine.name, "*"), Some(&machine.tags));
-                self.call.check_not_denied(describing, &executions, &())?;
-            }
-            self.call.check_not_denied(describing, &WithAnyTags(execution_arn(&self.owner, "*", "*")), &())?;
+            let executions = WithAnyTags(execution_arn(&self.owner, "*", "*"));
+            self.call.check_not_denied(Action { service: "states", name: "DescribeExecution" }, &executions, &())?;
         }
         if rule.bus == DEFAULT_BUS && settings.can_match_objects() {
             let buckets = self.catalog.section::<NotifyingBuckets>().0.iter();

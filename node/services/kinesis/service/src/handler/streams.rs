@@ -32,6 +32,7 @@ pub(super) async fn create(request: &Request<'_>, input: CreateStreamInput) -> R
     let allowed = request.call.authorize_with(request.action, &arn, &keys)?;
     if !new.tags.is_empty() {
         request.call.authorize_with(action(Operation::AddTagsToStream), &arn, &keys)?;
+        request.call.check_not_denied(action(Operation::TagResource), &arn, &keys)?;
     }
     request.change(allowed, StreamChange::Create(new)).await
 }

@@ -60,7 +60,7 @@ impl ControlCall<'_, '_> {
         let unpacked_bytes = self.check_package(zip.clone()).await?;
         check_size_with_layers(unpacked_bytes, &known.latest.configuration.layers)?;
         if input.is_dry_run {
-            return self.describe(&VersionView::latest(&known));
+            return Ok(self.authorizer().describe(&VersionView::latest(&known))?.to_json());
         }
         let code = self.functions.code.write(zip, self.deadline).await?;
         let publish = input.publish;
@@ -105,14 +105,7 @@ impl ControlCall<'_, '_> {
     /// Applies a change, and describes the published version if `publish` is set, or else `$LATEST`.
     pub(super) async fn change_version(&self, request: ChangeRequest, publish: bool) -> Body {
         let function = self.change(request).await?;
-        self.describe(&VersionView::published_or_latest(&function, publish))
-    }
-
-    /// Returns the reply to a change, which shows no variables that the caller is denied.
-    fn describe(&self, version: &VersionView<'_>) -> Body {
-        let mut configuration = version.describe(&self.owner);
-        self.authorizer().hide_denied_variables(std::slice::from_mut(&mut configuration))?;
-        Ok(configuration.to_json())
+        Ok(self.authorizer().describe(&VersionView::published_or_latest(&function, publish))?.to_json())
     }
 
     /// Applies a change, and returns the updated function.

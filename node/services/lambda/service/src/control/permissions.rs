@@ -19,7 +19,7 @@ use stator_aws::{
 use stator_catalog::{Catalog, Change, MappingId};
 use stator_cluster::Deadline;
 use stator_dynamodb_model::api::operation::{ItemAccess, READ_ACTIONS, streams::label_text};
-use stator_gateway::{Action, Call, Context, Keys};
+use stator_gateway::{Action, Call, Context, Keys, WithAnyTags};
 use stator_iam::{Iam, LAMBDA_SERVICE};
 use stator_item::{Item, Value};
 use stator_lambda_model::{
@@ -27,7 +27,7 @@ use stator_lambda_model::{
         FunctionReference, LambdaError, function_arn,
         generated::FunctionConfiguration,
         layer_arn,
-        operation::{ChangeRequest, CreateFunction, Destination, ZipSource},
+        operation::{ChangeRequest, CreateFunction, Destination, VersionView, ZipSource},
     },
     state::{self as state, EventSource, FunctionLayer, LambdaCatalog, MappingSettings, direct_invocation_keys},
 };
@@ -109,13 +109,22 @@ impl Authorizer<'_, '_> {
         self.call.check_role_not_denied(&function.latest.configuration.role, LAMBDA_SERVICE, &arn)
     }
 
+    /// Describes a version, without the variables that the caller is denied.
+    pub(super) fn describe(&self, version: &VersionView<'_>) -> Result<FunctionConfiguration, Error> {
+        let mut configuration = version.describe(self.owner);
+        self.hide_denied_variables(std::slice::from_mut(&mut configuration))?;
+        Ok(configuration)
+    }
+
     /// Removes the environment variables of the versions whose configuration the caller is denied.
     pub(super) fn hide_denied_variables(&self, versions: &mut [FunctionConfiguration]) -> Result<(), Error> {
         let (denials, reading) = (self.call.denials()?, lambda_action("GetFunctionConfiguration"));
         for version in versions {
             let name = version.function_name.as_deref().unwrap_or_default();
             let is_denied = |qualifier| denials.contains(reading, &FunctionResource::new(name, qualifier), &());
-            if is_denied(None) || is_denied(version.version.as_deref()) {
+            // The ARN has the alias that the request named.
+            let requested = version.function_arn.as_deref().and_then(|arn| arn.split(':').nth(7));
+            if is_denied(None) || is_denied(version.version.as_deref()) || is_denied(requested) {
                 version.environment = None;
             }
         }
@@ -301,6 +310,11 @@ impl Authorizer<'_, '_> {
             Destination::Queue(_) => send("sqs", "SendMessage"),
             Destination::Topic(_) => send("sns", "Publish"),
             Destination::Bus(_) => send("events", "PutEvents"),
+            // A mapping's destination function or table may be created later.
+            Destination::Function(target) if catalog.functions().get(&target.name).is_none() => {
+                let arn = function_arn(self.owner, &target.name, target.qualifier.as_deref());
+                check("lambda", "InvokeFunction", &WithAnyTags(arn), &direct_invocation_keys())
+            }
             Destination::Function(target) => {
                 check("lambda", "InvokeFunction", &FunctionResource::of(catalog, target), &direct_invocation_keys())
             }
@@ -312,9 +326,8 @@ impl Authorizer<'_, '_> {
             Destination::Table(name) => {
                 let all = ItemAccess::all();
                 let keys = &all.without_table("PutItem");
-                // A mapping's destination table may be created later.
                 let Some(table) = catalog.table(name) else {
-                    return check("dynamodb", "PutItem", &self.owner.table_arn(name), keys);
+                    return check("dynamodb", "PutItem", &WithAnyTags(self.owner.table_arn(name)), keys);
                 };
                 check(
                     "dynamodb",

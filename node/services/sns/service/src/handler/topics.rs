@@ -33,6 +33,9 @@ pub(super) async fn create(request: &Request<'_>) -> Result<Vec<u8>, QueryError>
     }
     let id = Id::random(request.call.gateway.environment.random.next_u128());
     let topic = with_attributes(Topic { tags, ..Topic::new(id, &name) }, &given)?;
+    if existing.is_none() && topic.policy.is_some() {
+        request.call.check_not_denied(action("AddPermission"), &request.resource(&name), &keys)?;
+    }
     match existing {
         None => request.change(allowed, TopicChange::Create(Box::new(topic))).await?,
         Some(existing) => {

@@ -93,6 +93,13 @@ pub(super) async fn create_queue(
             attributes::check_equal(&owner, existing, &given)?;
         } else {
             check_redrive_policy(request, &catalog, None, &queue)?;
+            if queue.policy.is_some() {
+                request.call.check_not_denied(
+                    action(Operation::AddPermission),
+                    &request.resource(&name, None)?,
+                    &keys,
+                )?;
+            }
             let new = Box::new(Queue { tags: tags.clone(), ..queue });
             if !change(request, allowed, QueueChange::Create(new)).await? {
                 continue;
