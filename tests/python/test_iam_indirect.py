@@ -260,6 +260,7 @@ def test_replies_leave_out_the_environment_of_a_denied_function(web_node):
     alias = function.client.create_alias(FunctionName=function.name, Name="live", FunctionVersion="1")["AliasArn"]
     client = create_user(web_node, allow("lambda:*"), deny("lambda:GetFunctionConfiguration", alias)).client("lambda")
     assert "Environment" not in client.get_function(FunctionName=alias)["Configuration"]
+    assert "Environment" not in user.client("lambda").get_function_configuration(FunctionName=alias)
 
 
 def table_source(cluster):
@@ -372,6 +373,17 @@ def test_rule_for_executions_is_refused_by_a_deny_of_any_possible_execution(web_
         put(deny("states:*", **IS_SECRET))
     for resource in ["*:*:stateMachine:payroll", "*:*:activity:*", "eu-north-9:*:execution:*", "*-nowhere-*:*:*:*"]:
         put(deny("states:*", f"arn:aws:states:{resource}"))
+
+
+def test_rule_for_objects_is_refused_only_by_a_deny_that_can_cover_a_bucket(web_node):
+    def put(resource):
+        client = create_user(web_node, allow("events:*"), deny("*", resource)).client("events")
+        client.put_rule(Name=unique("rule"), State="DISABLED", EventPattern='{"source": ["aws.s3"]}')
+
+    for resource in ["arn:aws:s3:::uploads/private/*", "arn:*:dynamodb:*:*:table/pay", "arn:aws:*:*:*:table/pay"]:
+        put(resource)
+    with denied("s3:ListBucket"):
+        put("arn:aws:s3:::secret-*")
 
 
 def test_definition_with_a_future_activity_is_refused_by_a_deny_of_a_tag(web_node):

@@ -75,7 +75,7 @@ impl Resources {
     }
 
     /// Returns whether a pattern matches `resource`. For an S3 prefix, a list of forbidden resources needs to match
-    /// only one object under it, and any other list must match all. For all executions, one is enough in the same way.
+    /// only one object under it, and any other list must match all. The same holds for all buckets or executions.
     fn lists(&self, resource: &str, evaluation: &Evaluation<'_>, is_forbidden_list: bool) -> bool {
         let budget = &evaluation.budget;
         // A client chooses the path in this ARN. The wildcards of `*:*:API/*` must not extend to a colon in that path,
@@ -90,6 +90,7 @@ impl Resources {
                     || pattern.matches(resource, budget)
             }
             (None, None) => pattern.matches(resource, budget),
+            (None, Some(S3_ARN_PREFIX)) if is_forbidden_list => pattern.matches_any_name_in(resource, budget),
             (None, Some(prefix)) if is_forbidden_list => pattern.matches_any_with(prefix),
             (None, Some(prefix)) => pattern.matches_all_with(prefix, budget),
         };

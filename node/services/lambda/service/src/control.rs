@@ -104,7 +104,8 @@ impl ControlCall<'_, '_> {
             Operation::GetFunction => self.get_function(host).await,
             Operation::GetFunctionConfiguration => {
                 let (function, reference) = self.read_function().await?;
-                Ok(VersionView::resolve(&function, reference.qualifier.as_deref())?.describe(owner).to_json())
+                let version = VersionView::resolve(&function, reference.qualifier.as_deref())?;
+                Ok(self.authorizer().describe(&version)?.to_json())
             }
             Operation::ListFunctions => {
                 let mut list = list_functions(self.input()?, &*self.catalog().await, owner);
