@@ -337,14 +337,37 @@ fn deployed_definition(api: &Api, stage: &Stage) -> Result<Option<Definition>, C
     deployment.map(|deployment| deployment.definition.decode()).transpose()
 }
 
-/// Returns the [`changed_roles`], and the roles of each route that is new, differs, or has a changed authorizer. A
-/// route decides who reaches its integration, and an authorizer's context is input for its templates.
+/// Returns the [`changed_roles`], and the roles of each route that is new, differs, or depends on something that does.
+/// A route and its validation decide which requests reach its integration, and an authorizer's context is input for
+/// its templates.
 fn affected_roles(old: &Definition, new: &Definition) -> Vec<String> {
-    let has_new_authorizer =
-        |route: &Route| route.authorizer_id.iter().any(|id| old.authorizers.get(id) != new.authorizers.get(id));
+    // No `..`, so that a new field needs a decision. A route has its resource's path, and a policy its own action.
+    let Definition {
+        routes,
+        authorizers,
+        models,
+        validators,
+        binary_media_types,
+        api_key_from_authorizer,
+        route_selection,
+        resources: _,
+        integrations: _,
+        gateway_responses: _,
+        minimum_compression_size: _,
+        policy: _,
+    } = old;
+    let are_all_affected = (binary_media_types, api_key_from_authorizer, route_selection)
+        != (&new.binary_media_types, &new.api_key_from_authorizer, &new.route_selection);
+    let is_affected = |id: &String, route: &Route| {
+        are_all_affected
+            || routes.get(id) != Some(route)
+            || route.authorizer_id.iter().any(|id| authorizers.get(id) != new.authorizers.get(id))
+            || route.validator_id.iter().any(|id| validators.get(id) != new.validators.get(id))
+            // A model may refer to any other.
+            || !route.request_models.is_empty() && *models != new.models
+    };
     let mut roles = changed_roles(old, new);
-    for (_, route) in new.routes.iter().filter(|(id, one)| old.routes.get(*id) != Some(*one) || has_new_authorizer(one))
-    {
+    for (_, route) in new.routes.iter().filter(|(id, one)| is_affected(id, one)) {
         roles.extend(route.integration_id.as_ref().and_then(|id| new.integrations.get(id)?.credentials.clone()));
         roles.extend(route.authorizer_id.as_ref().and_then(|id| new.authorizers.get(id)?.credentials.clone()));
     }
@@ -383,6 +406,8 @@ mod tests {
             old.definition.integrations.insert(id.into(), integration);
         }
         let route = Route { integration_id: Some("fixed".into()), authorizer_id: Some("u".into()), ..Route::default() };
+        let route =
+            Route { validator_id: Some("v".into()), request_models: [("a".into(), "M".into())].into(), ..route };
         old.definition.routes.insert("r/GET".into(), route);
         old.definition.authorizers.insert("u".into(), Authorizer::default());
         let definition = Document::encode(&old.definition).unwrap();
@@ -418,6 +443,9 @@ mod tests {
         assert_eq!(roles(|api| drop(api.stages.insert("new".into(), api.stages["s"].clone()))), ["fixed", "variable"]);
         assert_eq!(roles(|api| api.definition.routes.get_mut("r/GET").unwrap().authorizer_id = None), ["fixed"]);
         assert_eq!(roles(|api| api.definition.authorizers.get_mut("u").unwrap().uri = Some("f".into())), ["fixed"]);
+        assert_eq!(roles(|api| drop(api.definition.models.insert("M".into(), Default::default()))), ["fixed"]);
+        assert_eq!(roles(|api| drop(api.definition.validators.insert("v".into(), Default::default()))), ["fixed"]);
+        assert_eq!(roles(|api| api.definition.route_selection = Some("$request.body.a".into())), ["fixed"]);
         let by_same_definition = roles(|api| {
             api.deployments.insert("e".into(), api.deployments["d"].clone());
             api.stages.get_mut("s").unwrap().deployment_id = Some("e".into());
