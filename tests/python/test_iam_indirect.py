@@ -245,22 +245,27 @@ def test_replies_leave_out_the_environment_of_a_denied_function(web_node):
     function = Function(web_node, Environment={"Variables": {"TOKEN": "secret"}})
     function.client.publish_version(FunctionName=function.name)
 
+    def is_hidden(configuration):
+        return list(configuration["Environment"]) == ["Error"]
+
     def have_environment(client):
         listed = client.get_paginator("list_functions").paginate().build_full_result()["Functions"]
         listed += client.list_versions_by_function(FunctionName=function.name)["Versions"]
-        return ["Environment" in one for one in listed if one["FunctionName"] == function.name]
+        return ["Variables" in one["Environment"] for one in listed if one["FunctionName"] == function.name]
 
     assert have_environment(create_user(web_node, allow("lambda:List*")).client("lambda")) == [True] * 3
     user = create_user(web_node, allow("lambda:*"), deny("lambda:Get*", function.arn))
     assert have_environment(user.client("lambda")) == [False] * 3
     client = create_user(web_node, allow("lambda:*"), deny("lambda:GetFunctionConfiguration")).client("lambda")
-    assert "Environment" not in client.get_function(FunctionName=function.name)["Configuration"]
-    assert "Environment" not in client.publish_version(FunctionName=function.name)
-    assert "Environment" not in client.update_function_configuration(FunctionName=function.name, Timeout=5)
+    assert is_hidden(client.get_function(FunctionName=function.name)["Configuration"])
+    assert is_hidden(client.publish_version(FunctionName=function.name))
+    assert is_hidden(client.update_function_configuration(FunctionName=function.name, Timeout=5))
     alias = function.client.create_alias(FunctionName=function.name, Name="live", FunctionVersion="1")["AliasArn"]
     client = create_user(web_node, allow("lambda:*"), deny("lambda:GetFunctionConfiguration", alias)).client("lambda")
-    assert "Environment" not in client.get_function(FunctionName=alias)["Configuration"]
-    assert "Environment" not in user.client("lambda").get_function_configuration(FunctionName=alias)
+    assert is_hidden(client.get_function(FunctionName=alias)["Configuration"])
+    assert is_hidden(user.client("lambda").get_function_configuration(FunctionName=alias))
+    confined = create_user(web_node, allow("*"), {"Effect": "Deny", "Action": "*", "NotResource": function.arn})
+    assert not is_hidden(confined.client("lambda").get_function_configuration(FunctionName=function.name))
 
 
 def table_source(cluster):
@@ -376,14 +381,16 @@ def test_rule_for_executions_is_refused_by_a_deny_of_any_possible_execution(web_
 
 
 def test_rule_for_objects_is_refused_only_by_a_deny_that_can_cover_a_bucket(web_node):
-    def put(resource):
-        client = create_user(web_node, allow("events:*"), deny("*", resource)).client("events")
+    def put(resource, **conditions):
+        client = create_user(web_node, allow("events:*"), deny("*", resource, **conditions)).client("events")
         client.put_rule(Name=unique("rule"), State="DISABLED", EventPattern='{"source": ["aws.s3"]}')
 
     for resource in ["arn:aws:s3:::uploads/private/*", "arn:*:dynamodb:*:*:table/pay", "arn:aws:*:*:*:table/pay"]:
         put(resource)
     with denied("s3:ListBucket"):
         put("arn:aws:s3:::secret-*")
+    with denied("s3:ListBucket"):
+        put("arn:aws:s3:::uploads", StringLike={"s3:prefix": "secret/*"})
 
 
 def test_definition_with_a_future_activity_is_refused_by_a_deny_of_a_tag(web_node):
@@ -433,6 +440,25 @@ def test_mapping_with_a_future_destination_is_refused_by_a_deny_of_a_tag(web_nod
 def test_deny_of_publishing_stops_an_update_that_publishes(web_node):
     code = {"FunctionName": Function(web_node).name, "ZipFile": zipped(app=ECHO), "Publish": True}
     refuses(web_node, "lambda:PublishVersion", lambda it: it.update_function_code(**code))
+
+
+def test_action_that_a_creation_includes_is_decided_with_the_tags_of_that_creation(web_node):
+    included = ["lambda:PublishVersion", "sqs:AddPermission", "sns:AddPermission"]
+    user = create_user(web_node, allow("*"), deny(included, StringNotEquals={"aws:ResourceTag/team": "a"}))
+    code = {"Runtime": "python3.11", "Handler": "app.handler", "Code": {"ZipFile": zipped(app=ECHO)}, "Publish": True}
+    role = create_role(web_node)
+
+    def opened(action):
+        return {"Policy": policy(allow(action) | {"Principal": "*"})}
+
+    for create in [
+        lambda **it: user.client("lambda").create_function(FunctionName=unique("f"), Role=role, Tags=it, **code),
+        lambda **it: user.client("sqs").create_queue(QueueName=unique("q"), tags=it, Attributes=opened("sqs:*")),
+        lambda **it: user.client("sns").create_topic(Name=unique("t"), Tags=tags(**it), Attributes=opened("sns:*")),
+    ]:
+        create(team="a")
+        with pytest.raises(ClientError, match="PublishVersion|AddPermission"):
+            create(team="b")
 
 
 def test_deny_of_disabling_a_rule_stops_a_put_that_disables_it(web_node):

@@ -15,7 +15,8 @@ use http::header;
 use serde_json::{Value, json};
 use std::{borrow::Cow, sync::Arc};
 
-const CONNECT: &str = "$connect";
+/// The key of the route that admits a connection.
+pub const CONNECT: &str = "$connect";
 const DISCONNECT: &str = "$disconnect";
 const ROUTE_KEY_BYTES_MAX: usize = 128;
 /// Bounds the memory of an idle connection.

@@ -3,9 +3,10 @@
 //! They come from comparing states, so they are the same for a patch, a quick create and an OpenAPI import.
 
 use super::{authorization::TagChanges, resource::ResourcePath};
+use stator_api_gateway_model::protocol::websocket::CONNECT;
 use stator_api_gateway_model::state::{
-    Api, ApiKey, ApiKind, ApiMapping, Apis, ControlError, Definition, Domain, NO_BASE_PATH, Part, PlanStage, Route,
-    Stage, StringMap, Transaction, Write,
+    ANY_METHOD, Api, ApiKey, ApiKind, ApiMapping, Apis, ControlError, DEFAULT, Definition, Domain, NO_BASE_PATH, Part,
+    PlanStage, Route, Stage, StringMap, Transaction, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -357,10 +358,15 @@ fn affected_roles(old: &Definition, new: &Definition) -> Vec<String> {
         policy: _,
     } = old;
     let are_all_affected = (binary_media_types, api_key_from_authorizer, route_selection)
-        != (&new.binary_media_types, &new.api_key_from_authorizer, &new.route_selection);
+        != (&new.binary_media_types, &new.api_key_from_authorizer, &new.route_selection)
+        || connect_route(old) != connect_route(new);
+    let keys: BTreeSet<String> = new.routes.values().map(Route::key).collect();
+    let has_lost_route = routes.values().any(|route| !keys.contains(&route.key()));
     let is_affected = |id: &String, route: &Route| {
         are_all_affected
             || routes.get(id) != Some(route)
+            // These get the requests of a more specific route that is gone.
+            || has_lost_route && (route.path == DEFAULT || route.path.contains('{') || route.method == ANY_METHOD)
             || route.authorizer_id.iter().any(|id| authorizers.get(id) != new.authorizers.get(id))
             || route.validator_id.iter().any(|id| validators.get(id) != new.validators.get(id))
             // A model may refer to any other.
@@ -372,6 +378,13 @@ fn affected_roles(old: &Definition, new: &Definition) -> Vec<String> {
         roles.extend(route.authorizer_id.as_ref().and_then(|id| new.authorizers.get(id)?.credentials.clone()));
     }
     roles
+}
+
+/// Returns the route that admits the clients of all routes of a WebSocket API, with its authorizer and integration.
+fn connect_route(definition: &Definition) -> Option<impl PartialEq + '_> {
+    let route = definition.routes.values().find(|route| route.path == CONNECT)?;
+    let authorizer = route.authorizer_id.as_ref().and_then(|id| definition.authorizers.get(id));
+    Some((route, authorizer, route.integration_id.as_ref().and_then(|id| definition.integrations.get(id))))
 }
 
 /// Returns the roles of the integrations and authorizers that are new or differ in any field.
@@ -451,6 +464,27 @@ mod tests {
             api.stages.get_mut("s").unwrap().deployment_id = Some("e".into());
         });
         assert!(by_same_definition.is_empty());
+    }
+
+    #[test]
+    fn removal_of_a_route_or_a_change_of_connect_affects_the_roles_that_get_its_requests() {
+        for (guard, other, is_affected) in [
+            (("GET", "/items/payroll"), ("GET", "/items/{id}"), true),
+            (("GET", "/items"), (ANY_METHOD, "/items"), true),
+            (("", "send"), ("", DEFAULT), true),
+            (("", CONNECT), ("", "send"), true),
+            (("GET", "/items"), ("PUT", "/items"), false),
+        ] {
+            let route =
+                |(method, path): (&str, &str)| Route { method: method.into(), path: path.into(), ..Route::default() };
+            let mut new = Definition::default();
+            new.integrations.insert("i".into(), Integration { credentials: Some("role".into()), ..Default::default() });
+            new.routes.insert("other".into(), Route { integration_id: Some("i".into()), ..route(other) });
+            let mut old = new.clone();
+            old.routes.insert("guard".into(), route(guard));
+            assert_eq!(affected_roles(&old, &new) == ["role"], is_affected, "{guard:?}");
+            assert_eq!(affected_roles(&new, &old) == ["role"], guard.1 == CONNECT, "{guard:?}");
+        }
     }
 
     #[test]

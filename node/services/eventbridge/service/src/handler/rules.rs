@@ -70,8 +70,9 @@ impl Request<'_> {
         if rule.bus == DEFAULT_BUS && settings.can_match_objects() {
             let buckets = self.catalog.section::<NotifyingBuckets>().0.iter();
             let sending = buckets.filter(|(_, bucket)| bucket.configuration.sends_to_eventbridge);
+            let keys = Keys::default().with("s3:prefix", [EVERY_VALUE]);
             for name in sending.map(|(name, _)| name.as_str()).chain(["*"]) {
-                self.call.check_not_denied(Action { service: "s3", name: "ListBucket" }, &bucket_arn(name), &())?;
+                self.call.check_not_denied(Action { service: "s3", name: "ListBucket" }, &bucket_arn(name), &keys)?;
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Changes functions: checks the parts of a request that depend on the cluster, stores code, and updates the catalog.
 
 use super::{Body, ControlCall, change_error};
+use crate::permissions::FunctionResource;
 use bytes::Bytes;
 use stator_aws::model::ToJson;
 use stator_catalog::{Change, Outcome};
@@ -53,7 +54,7 @@ impl ControlCall<'_, '_> {
         let input = UpdateFunctionCode::new(self.input()?)?;
         input.function.check(&self.owner)?;
         self.authorizer().authorize_code(&input.zip)?;
-        self.authorizer().check_publishing(&input.function.name, input.publish)?;
+        self.authorizer().check_publishing(&FunctionResource::new(&input.function.name, None), input.publish)?;
         let known = self.functions.resolve(&input.function, self.deadline).await?;
         self.authorizer().check_current_role(&known)?;
         let zip = self.functions.read_zip(&input.zip, self.deadline).await?;

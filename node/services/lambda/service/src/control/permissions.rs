@@ -19,13 +19,13 @@ use stator_aws::{
 use stator_catalog::{Catalog, Change, MappingId};
 use stator_cluster::Deadline;
 use stator_dynamodb_model::api::operation::{ItemAccess, READ_ACTIONS, streams::label_text};
-use stator_gateway::{Action, Call, Context, Keys, WithAnyTags};
+use stator_gateway::{Action, Call, Context, Keys, Resource, Tagged, WithAnyTags};
 use stator_iam::{Iam, LAMBDA_SERVICE};
 use stator_item::{Item, Value};
 use stator_lambda_model::{
     api::{
         FunctionReference, LambdaError, function_arn,
-        generated::FunctionConfiguration,
+        generated::{EnvironmentError, EnvironmentResponse, FunctionConfiguration},
         layer_arn,
         operation::{ChangeRequest, CreateFunction, Destination, VersionView, ZipSource},
     },
@@ -55,16 +55,16 @@ impl Authorizer<'_, '_> {
             let (function, keys) = (FunctionResource::new(name, None), Keys::tagging(&input.spec.tags));
             self.call.authorize_with(lambda_action("TagResource"), &function, &keys)?;
         }
-        self.check_publishing(name, input.publish)?;
+        let function = Tagged(function_arn(self.owner, name, None), Some(&input.spec.tags));
+        self.check_publishing(&function, input.publish)?;
         self.authorize_layers(&configuration.layers)?;
         self.authorize_code(&input.zip)?;
         self.authorize_role(name, &configuration.role).await
     }
 
     /// Checks that a caller who sets `Publish` is not denied PublishVersion.
-    pub(super) fn check_publishing(&self, function: &str, publish: bool) -> Result<(), Error> {
-        let (action, function) = (lambda_action("PublishVersion"), FunctionResource::new(function, None));
-        if publish { self.call.check_not_denied(action, &function, &()) } else { Ok(()) }
+    pub(super) fn check_publishing(&self, function: &dyn Resource, publish: bool) -> Result<(), Error> {
+        if publish { self.call.check_not_denied(lambda_action("PublishVersion"), function, &()) } else { Ok(()) }
     }
 
     pub(super) fn authorize_layers(&self, layers: &[FunctionLayer]) -> Result<(), Error> {
@@ -116,7 +116,8 @@ impl Authorizer<'_, '_> {
         Ok(configuration)
     }
 
-    /// Removes the environment variables of the versions whose configuration the caller is denied.
+    /// Replaces the environment variables of the versions whose configuration the caller is denied with an error, so
+    /// that a client does not take them for none and write that back.
     pub(super) fn hide_denied_variables(&self, versions: &mut [FunctionConfiguration]) -> Result<(), Error> {
         let (denials, reading) = (self.call.denials()?, lambda_action("GetFunctionConfiguration"));
         for version in versions {
@@ -124,8 +125,15 @@ impl Authorizer<'_, '_> {
             let is_denied = |qualifier| denials.contains(reading, &FunctionResource::new(name, qualifier), &());
             // The ARN has the alias that the request named.
             let requested = version.function_arn.as_deref().and_then(|arn| arn.split(':').nth(7));
-            if is_denied(None) || is_denied(version.version.as_deref()) || is_denied(requested) {
-                version.environment = None;
+            // The function's own ARN stands for `$LATEST`.
+            if is_denied(None) || requested.is_some() && (is_denied(requested) || is_denied(version.version.as_deref()))
+            {
+                let message = "A policy denies lambda:GetFunctionConfiguration, so the variables are left out.";
+                let error = EnvironmentError {
+                    error_code: Some("AccessDeniedException".into()),
+                    message: Some(message.into()),
+                };
+                version.environment = Some(EnvironmentResponse { error: Some(error), variables: None });
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::request::{Request, action};
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_aws::{pagination, query::QueryError};
 use stator_catalog::ResourcePolicy;
-use stator_gateway::{ANY_RESOURCE, Authorized, Keys};
+use stator_gateway::{ANY_RESOURCE, Authorized, Keys, Tagged};
 use stator_sns_model::{
     api::{
         access_policy,
@@ -34,7 +34,8 @@ pub(super) async fn create(request: &Request<'_>) -> Result<Vec<u8>, QueryError>
     let id = Id::random(request.call.gateway.environment.random.next_u128());
     let topic = with_attributes(Topic { tags, ..Topic::new(id, &name) }, &given)?;
     if existing.is_none() && topic.policy.is_some() {
-        request.call.check_not_denied(action("AddPermission"), &request.resource(&name), &keys)?;
+        let created = Tagged(names::topic_arn(&request.owner, &name), Some(&topic.tags));
+        request.call.check_not_denied(action("AddPermission"), &created, &keys)?;
     }
     match existing {
         None => request.change(allowed, TopicChange::Create(Box::new(topic))).await?,

@@ -5,7 +5,7 @@ use crate::entity;
 use stator_aws::{Error, pagination, tags};
 use stator_catalog::Catalog;
 use stator_cluster::ChangeError;
-use stator_gateway::{Allowed, Keys};
+use stator_gateway::{Allowed, Keys, Resource, Tagged};
 use stator_messages::{EntityId, Mode, Refusal};
 use stator_messaging::MessagesError;
 use stator_sqs_model::{
@@ -94,11 +94,8 @@ pub(super) async fn create_queue(
         } else {
             check_redrive_policy(request, &catalog, None, &queue)?;
             if queue.policy.is_some() {
-                request.call.check_not_denied(
-                    action(Operation::AddPermission),
-                    &request.resource(&name, None)?,
-                    &keys,
-                )?;
+                let created = Tagged(queue.arn(&owner), Some(&tags));
+                request.call.check_not_denied(action(Operation::AddPermission), &created, &keys)?;
             }
             let new = Box::new(Queue { tags: tags.clone(), ..queue });
             if !change(request, allowed, QueueChange::Create(new)).await? {
