@@ -24,7 +24,7 @@ use stator_catalog::{
     CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, global_table::served_table,
 };
 use stator_commands::{Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, transactions::Verdict};
-use stator_consensus::Leadership;
+use stator_consensus::{Activity, Leadership};
 use stator_environment::{Backoff, BoxFuture};
 use stator_item::{KeyPosition, NodeId, PartitionId, TableId, Timestamp};
 use stator_mutants::Mutant;
@@ -37,6 +37,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a `CheckCapacity` command. It is short because the client's request may not need the checked partition at
 /// all.
 const CHECK_CAPACITY_TIMEOUT: Duration = Duration::from_millis(250);
+/// Time without a reply from the leader of a quiescent group after which the local replica checks that leader.
+const CHECK_LEADER_AFTER: Duration = Duration::from_millis(50);
 
 pub(crate) struct Router {
     pub host: Arc<Host>,
@@ -193,7 +195,8 @@ impl Router {
             }
             attempts.tries += 1;
             self.metrics.retries.inc();
-            self.back_off(&attempts).await.map_err(|refusal| attempts.final_refusal(&command, refusal))?;
+            let backed_off = self.back_off(&attempts, partition.id).await;
+            backed_off.map_err(|refusal| attempts.final_refusal(&command, refusal))?;
         }
     }
 
@@ -240,8 +243,8 @@ impl Router {
     }
 
     /// Waits before the next attempt, with exponential backoff. The first retry, usually a redirect to the leader, is
-    /// immediate.
-    async fn back_off(&self, attempts: &Attempts) -> Result<(), Refusal> {
+    /// immediate. The wait ends as soon as the local replica learns of a new leader.
+    async fn back_off(&self, attempts: &Attempts, partition: PartitionId) -> Result<(), Refusal> {
         let settings = &self.host.settings;
         let wait = match attempts.tries {
             0 | 1 => Duration::ZERO,
@@ -250,8 +253,11 @@ impl Router {
         if self.elapsed() + wait >= attempts.deadline.0 {
             return Err(Refusal::DeadlinePassed);
         }
-        if !wait.is_zero() {
-            self.client.environment.sleep(wait).await;
+        if !wait.is_zero()
+            && let Some(leader) =
+                self.client.environment.timeout(wait, self.wait_for_other_leader(partition, None)).await
+        {
+            self.set_cached_leader(partition, Some(leader));
         }
         Ok(())
     }
@@ -337,22 +343,27 @@ impl Router {
         tokio::select! {
             biased;
             outcome = self.forwarder.forward(node, &forwarded, left, total_left) => outcome,
-            () = self.wait_for_other_leader(partition.id, node) => {
+            _ = self.wait_for_other_leader(partition.id, Some(node)) => {
                 Err(Refusal::Unavailable("the partition's leader changed during the attempt".to_owned()))
             }
         }
     }
 
-    /// Waits until the local replica, if there is one, learns of a new leader other than `node`. The caller can then
-    /// abandon its attempt on `node`, which may be isolated and never respond.
-    async fn wait_for_other_leader(&self, partition: PartitionId, node: NodeId) {
+    /// Waits until the local replica, if there is one, learns of a new leader other than `node`, and returns it. The
+    /// caller can then abandon its attempt on `node`, which may be isolated and never respond.
+    async fn wait_for_other_leader(&self, partition: PartitionId, node: Option<NodeId>) -> NodeId {
         let own = self.host.replica(partition).filter(|_| !stator_mutants::is(Mutant::WaitForFormerLeader));
         if let Some(own) = own {
             let mut leadership = own.group().leadership();
             let before = leadership.borrow_and_update().leader;
-            let is_new = |now: &Leadership| now.leader != before && now.leader.is_some_and(|(_, at)| at != node);
-            if leadership.wait_for(is_new).await.is_ok() {
-                return;
+            // A quiescent follower has no timer that would notice a silent leader.
+            if node.is_some() && own.group().activity() == Activity::Quiescent {
+                Box::pin(self.client.environment.sleep(CHECK_LEADER_AFTER)).await;
+                own.group().search_for_leader();
+            }
+            let is_new = |now: &Leadership| now.leader != before && now.leader.is_some_and(|(_, at)| Some(at) != node);
+            if let Ok(Some((_, leader))) = leadership.wait_for(is_new).await.map(|now| now.leader) {
+                return leader;
             }
         }
         std::future::pending().await

@@ -235,9 +235,10 @@ fn config(settings: &Settings) -> Config {
     Config {
         cluster_name: String::new(),
         heartbeat_interval: settings.heartbeat_ms,
-        election_timeout_min: settings.election_ms_min,
+        // This range spaces the retries of an election. `failover.rs` decides when the first one starts.
+        election_timeout_min: settings.no_vote_ms * 2 / 3,
         // openraft's followers also refuse votes for this long after contact with their leader.
-        election_timeout_max: settings.election_ms_max,
+        election_timeout_max: settings.no_vote_ms,
         backoff: Some(format!("{}ms", settings.heartbeat_ms)),
         max_payload_entries: APPEND_ENTRIES_MAX,
         api_channel_size: Some(settings.proposals_max as u64 + CALLS_MARGIN),

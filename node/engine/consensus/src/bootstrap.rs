@@ -18,7 +18,7 @@ pub(crate) async fn initialize(replica: &Arc<Replica>, voters: &[Member]) -> Res
         return Err(ConsensusError::Refused("only one of the initial voters can initialize a group".to_owned()));
     }
     let mut leadership = replica.leadership.subscribe();
-    let timeout = Duration::from_millis(replica.node.settings.election_ms_min);
+    let timeout = replica.node.settings.quorum_timeout();
     // Only the voter with the lowest ID starts an election immediately, because several simultaneous candidates could
     // split the vote. The others follow later, in case that candidate fails before it has sent them any entry.
     let is_first = voters.iter().all(|(id, _)| *id >= replica.id);

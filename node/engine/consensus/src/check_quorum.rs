@@ -1,8 +1,8 @@
-//! Check-quorum: a leader that no quorum has answered for the minimum election timeout sends probes instead of appends.
+//! Check-quorum: a leader that no quorum has answered for the quorum timeout sends probes instead of appends.
 //!
 //! A follower that receives heartbeats votes for no one else. So a leader that can send but not receive would stay in
 //! office forever, without committing anything. Probes do not stop followers from voting. openraft's own
-//! `quorum_loss_probe_interval` would pause a leader for at least 2.5 s, even if the quorum is back earlier.
+//! `quorum_loss_probe_interval` would pause a leader for over a second, even if the quorum is back earlier.
 
 use crate::{LogPosition, Member, encoding::VoteRecord, replica::Replica, wire::RequestBody};
 use parking_lot::Mutex;
@@ -38,7 +38,7 @@ impl CheckQuorum {
 /// Returns whether a quorum has responded recently, or `None` if the replica is not the leader.
 fn check(replica: &Replica) -> Option<bool> {
     let now = replica.node.now();
-    let is_recent = |at: Duration| now < at + Duration::from_millis(replica.node.settings.election_ms_min);
+    let is_recent = |at: Duration| now < at + replica.node.settings.quorum_timeout();
     replica.read(|raft| {
         let mut state = raft.leads().then(|| replica.check_quorum.0.lock())?;
         if state.term != raft.vote.term {
@@ -71,7 +71,7 @@ pub(crate) fn send_heartbeats(replica: &Arc<Replica>) {
 /// Any response counts, even a refusal.
 async fn probe(replica: Arc<Replica>, to: Member, vote: VoteRecord) {
     let (node, body) = (&replica.node, RequestBody::Inquire { last: LogPosition::default() });
-    let (sent_at, timeout) = (node.now(), Duration::from_millis(node.settings.heartbeat_ms));
+    let (sent_at, timeout) = (node.now(), node.settings.heartbeat());
     if let Ok(_) | Err(NetworkError::Refused(..)) = node.request(to, vote, body, timeout).await {
         replica.check_quorum.0.lock().probed_at.insert(to.0.0, sent_at);
         if replica.check_quorum.has_failed(vote.term) && check(&replica) == Some(true) {

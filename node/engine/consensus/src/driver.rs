@@ -8,8 +8,8 @@ use crate::{
     check_quorum,
     commit_notices::CommitNotices,
     encoding::encode,
+    failover,
     node::Node,
-    quiescence,
     send::{AppendKind, Outgoing, Part},
     wire::Request,
 };
@@ -102,11 +102,12 @@ fn run_round(node: &Arc<Node>, events: &mut Vec<Event>, notices: &mut CommitNoti
 pub(crate) async fn run_ticks(node: Weak<Node>) {
     while let Some(alive) = node.upgrade() {
         let disk_hangs = alive.unsynced.has_waited(CAMPAIGNS_PAUSED_AFTER);
+        failover::record_tick(&alive);
         for replica in alive.active_replicas() {
-            quiescence::allow_elections(&replica, !disk_hangs && replica.leases.may_vote());
+            failover::tick(&replica, !disk_hangs && replica.leases.may_vote());
             check_quorum::send_heartbeats(&replica);
         }
-        let (environment, heartbeat) = (alive.environment.clone(), Duration::from_millis(alive.settings.heartbeat_ms));
+        let (environment, heartbeat) = (alive.environment.clone(), alive.settings.heartbeat());
         drop(alive);
         environment.sleep(heartbeat).await;
     }

@@ -3,7 +3,7 @@
 use crate::{
     Activity, ConsensusError, Failure, Leadership, Lease, LogPosition, Member, Members, ProposeError, Status,
     adapter::{Proposal, Proposer, Types, named_leader, submit},
-    bootstrap, confirmation, leader_search, members, quiescence,
+    bootstrap, check_quorum, confirmation, leader_search, members, quiescence,
     replica::{Core, Replica},
 };
 use bytes::Bytes;
@@ -16,6 +16,9 @@ use stator_item::{PartitionId, ReplicaId};
 use stator_mutants::Mutant;
 use std::{future::Future, sync::Arc, time::Duration};
 use tokio::sync::{oneshot, watch};
+
+/// A leader renews its lease early once that outlasts a cache lease by less than this. Caches poll about as often.
+const RENEWAL_MARGIN: Duration = Duration::from_millis(50);
 
 /// A cheaply cloneable handle to a running replica. Dropping it does not stop the replica: call [`close`](Group::close)
 /// for that.
@@ -158,7 +161,11 @@ impl Group {
         // sees the cache lease.
         self.0.leases.record_cache_lease(time);
         self.keep_active();
-        self.lease().filter(|lease| lease.left >= time)
+        let lease = self.lease()?;
+        if lease.left < time + RENEWAL_MARGIN && self.0.leases.may_renew(RENEWAL_MARGIN) {
+            check_quorum::send_heartbeats(&self.0);
+        }
+        (lease.left >= time).then_some(lease)
     }
 
     /// Returns the time until all leases that this replica granted to caching nodes have expired, including any from

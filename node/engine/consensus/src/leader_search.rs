@@ -14,6 +14,7 @@
 use crate::{
     LogPosition,
     encoding::VoteRecord,
+    failover::unless_silent,
     node::Node,
     quiescence, receive,
     replica::Replica,
@@ -109,10 +110,10 @@ pub(crate) fn found_leader(replica: &Replica) {
     replica.leader_search.needed.store(false, Ordering::SeqCst);
 }
 
-/// Returns the replica's rank in the search queue. The previous leader ranks first and is likely to be re-elected,
+/// Returns the replica's turn in searches and campaigns. The previous leader is first and is likely to be re-elected,
 /// which keeps leaders spread across nodes. The order of the other voters varies by partition, in case the previous
 /// leader is gone. Most groups have a leader before their last-ranked replica searches.
-fn rank(replica: &Replica) -> u32 {
+pub(crate) fn rank(replica: &Replica) -> u32 {
     let rank = replica.read(|raft| {
         let (leader, voters) = (raft.vote.candidate, raft.members().voters);
         let others: Vec<u64> = voters.keys().map(|voter| voter.0).filter(|voter| *voter != leader).collect();
@@ -169,11 +170,9 @@ fn start(replica: &Arc<Replica>, rank: u32) {
     let searcher = replica.clone();
     replica.node.searches.running.fetch_add(1, Ordering::SeqCst);
     replica.node.spawn("raft leader search", async move {
-        if !searcher.leader_search.is_needed() {
-            check_leader(&searcher).await;
-        }
+        let silent = if searcher.leader_search.is_needed() { None } else { check_leader(&searcher).await };
         if searcher.leader_search.is_needed() {
-            find_leader(&searcher).await;
+            find_leader(&searcher, silent).await;
         }
         searcher.leader_search.is_searching.store(false, Ordering::SeqCst);
         searcher.node.searches.running.fetch_sub(1, Ordering::SeqCst);
@@ -184,15 +183,15 @@ fn start(replica: &Arc<Replica>, rank: u32) {
 }
 
 /// Asks the leader of a quiescent group whether it is still the leader. The replica forgets the leader unless it
-/// confirms.
-async fn check_leader(replica: &Replica) {
+/// confirms. Returns the leader's node if that is silent.
+async fn check_leader(replica: &Replica) -> Option<NodeId> {
     let state = replica.read(|raft| Some((raft.vote, raft.leader()?)));
-    let Some(((vote, (leader, node)), last)) = state.flatten().zip(replica.last()) else { return };
+    let ((vote, (leader, node)), last) = state.flatten().zip(replica.last())?;
     if leader == replica.id {
-        return;
+        return None;
     }
-    let answer = ask(replica, vote, last, leader, node).await;
-    if !matches!(answer, Ok(Response::Quiescent | Response::Active)) {
+    let answer = unless_silent(replica, node, ask(replica, vote, last, leader, node)).await;
+    if !matches!(answer, Some(Ok(Response::Quiescent | Response::Active))) {
         tracing::debug!(
             replica = replica.id.0,
             leader = leader.0,
@@ -201,6 +200,7 @@ async fn check_leader(replica: &Replica) {
         );
         forget_leader(replica);
     }
+    answer.is_none().then_some(node)
 }
 
 /// The state of the group according to the responses of the other voters.
@@ -215,30 +215,28 @@ enum GroupState {
     Unknown,
 }
 
-/// Runs one leader search. Check [`LeaderSearch::is_needed`] afterwards, because the search may fail.
-async fn find_leader(replica: &Replica) {
+/// Runs one leader search, without asking the node `silent` again. Check [`LeaderSearch::is_needed`] afterwards,
+/// because the search may fail.
+async fn find_leader(replica: &Replica, silent: Option<NodeId>) {
     let Some(((vote, leads), last)) = replica.read(|raft| (raft.vote, raft.leads())).zip(replica.last()) else {
         return;
     };
     if leads {
         return found_leader(replica);
     }
-    match inquire(replica, vote, last).await {
+    match inquire(replica, vote, last, silent).await {
         GroupState::Quiescent => quiesce_with_leader(replica, vote, last).await,
-        GroupState::Active => _ = wait(replica, replica.node.settings.no_vote()).await,
+        GroupState::Active => _ = wait(replica, replica.node.settings.message_timeout()).await,
         GroupState::Leaderless => campaign(replica).await,
         GroupState::Unknown => {}
     }
 }
 
-async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition) -> GroupState {
+async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition, silent: Option<NodeId>) -> GroupState {
     let voters = replica.read(|raft| raft.members()).unwrap_or_default().voters;
-    let others = voters.iter().filter(|(voter, _)| **voter != replica.id);
-    let answers: Vec<Response> = join_all(others.map(|(voter, node)| ask(replica, vote, last, *voter, *node)))
-        .await
-        .into_iter()
-        .filter_map(Result::ok)
-        .collect();
+    let others = voters.iter().filter(|(voter, node)| **voter != replica.id && Some(**node) != silent);
+    let answers = others.map(|(voter, node)| unless_silent(replica, *node, ask(replica, vote, last, *voter, *node)));
+    let answers: Vec<Response> = join_all(answers).await.into_iter().flatten().filter_map(Result::ok).collect();
     let is_majority = answers.len() + usize::from(voters.contains_key(&replica.id)) > voters.len() / 2;
     if answers.contains(&Response::Active) {
         GroupState::Active
@@ -322,7 +320,7 @@ async fn campaign(replica: &Replica) {
             return;
         }
         // Wait before the next attempt, because other members may still be in the period in which they refuse to vote.
-        let timeout = settings.election_ms_min / 2;
+        let timeout = settings.quorum_timeout_ms / 2;
         let timeout = timeout + replica.node.environment.random.next_u64() % timeout.max(1);
         if wait(replica, Duration::from_millis(timeout)).await {
             return;

@@ -1,9 +1,9 @@
 //! Keeps a replica from helping to elect a leader while a lease that relies on it may be valid.
 //!
-//! openraft's followers refuse votes after contact with their leader. But its leaders vote at once after they restart
-//! or step down, and cache leases outlast both.
+//! openraft's followers refuse votes after contact with their leader, but only for their own timeout, which may differ
+//! from the leader's. Its leaders vote at once after they restart or step down, and cache leases outlast both.
 
-use crate::{CLOCK_RATIO, node::Node};
+use crate::{CLOCK_RATIO, node::Node, settings::NO_VOTE_MAX};
 use parking_lot::Mutex;
 use stator_environment::Clock;
 use std::{
@@ -20,14 +20,16 @@ pub(crate) struct Leases {
     no_vote: Duration,
     /// End of the no-vote period after a start or a snapshot message.
     votes_from: Mutex<Duration>,
-    /// End of the no-vote period after an acknowledgement that this replica received as the leader.
-    leader_votes_from: Mutex<Duration>,
+    /// End of the no-vote period after an append that this replica has received, or that a follower has acknowledged.
+    append_votes_from: Mutex<Duration>,
     /// The last term in which a leadership transfer was attempted. The leader has no lease for the rest of that term,
     /// because a vote request from the target may still be in flight, and voters grant it even while the lease is
     /// valid.
     transfer_term: AtomicU64,
     /// When the last lease that this replica granted to a caching node expires, in milliseconds.
     cache_lease_until_ms: AtomicU64,
+    /// When the lease was last renewed between two ticks.
+    renewed_at: Mutex<Duration>,
 }
 
 impl Leases {
@@ -36,14 +38,15 @@ impl Leases {
             clock: node.environment.clock.clone(),
             no_vote: node.settings.no_vote(),
             votes_from: Mutex::default(),
-            leader_votes_from: Mutex::default(),
+            append_votes_from: Mutex::default(),
             transfer_term: AtomicU64::new(0),
             cache_lease_until_ms: AtomicU64::new(0),
+            renewed_at: Mutex::default(),
         }
     }
 
     pub(crate) fn start_no_vote_period(&self) {
-        *self.votes_from.lock() = self.clock.elapsed() + self.no_vote;
+        *self.votes_from.lock() = self.clock.elapsed() + NO_VOTE_MAX;
     }
 
     /// Returns how much longer this replica takes no part in elections, because it has lost track of earlier leases.
@@ -57,13 +60,27 @@ impl Leases {
 
     /// Records that a follower has acknowledged an append. Must be called before openraft extends the lease.
     pub(crate) fn record_acknowledgement(&self, sent_at: Duration) {
-        let mut votes_from = self.leader_votes_from.lock();
-        *votes_from = (sent_at + self.no_vote).max(*votes_from);
+        self.refuse_votes_until(sent_at + self.no_vote);
+    }
+
+    /// Records an append whose leader relies on the period `no_vote`. Must be called before openraft handles it.
+    pub(crate) fn record_append(&self, no_vote: Duration) {
+        self.refuse_votes_until(self.clock.elapsed() + no_vote);
+    }
+
+    fn refuse_votes_until(&self, end: Duration) {
+        let mut votes_from = self.append_votes_from.lock();
+        *votes_from = end.max(*votes_from);
+    }
+
+    /// Returns the end of the no-vote period after the last append.
+    pub(crate) fn append_votes_from(&self) -> Duration {
+        *self.append_votes_from.lock()
     }
 
     /// Returns whether a vote may leave this replica. The leader of a transfer has given up its leases.
     pub(crate) fn may_grant(&self, for_transfer: bool) -> bool {
-        self.may_vote() && (for_transfer || self.clock.elapsed() >= *self.leader_votes_from.lock())
+        self.may_vote() && (for_transfer || self.clock.elapsed() >= self.append_votes_from())
     }
 
     pub(crate) fn record_transfer(&self, term: u64) {
@@ -80,6 +97,16 @@ impl Leases {
     /// Returns the time until all leases that this replica granted to caching nodes have expired.
     pub(crate) fn cache_lease_remaining(&self) -> Duration {
         Duration::from_millis(self.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.clock.elapsed())
+    }
+
+    /// Returns `true` at most once in each `interval`, so that many caches cause no more heartbeats than one.
+    pub(crate) fn may_renew(&self, interval: Duration) -> bool {
+        let (now, mut renewed_at) = (self.clock.elapsed(), self.renewed_at.lock());
+        let is_due = now >= *renewed_at + interval;
+        if is_due {
+            *renewed_at = now;
+        }
+        is_due
     }
 
     /// Returns whether this replica started a leadership transfer in `term`. If so, it has no lease in that term, even

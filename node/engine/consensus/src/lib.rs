@@ -20,6 +20,7 @@ mod digest;
 mod driver;
 mod encoding;
 mod error;
+mod failover;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod group;

@@ -4,6 +4,7 @@ use crate::{
     Failure, Member, Settings,
     driver::{Event, Events},
     encoding::{VoteRecord, encode},
+    failover::Contacts,
     leader_search::SearchQueue,
     log_store::LogStore,
     metrics::Metrics,
@@ -38,6 +39,7 @@ pub(crate) struct Node {
     pub(crate) unapplied_bytes: AtomicUsize,
     pub(crate) metrics: Metrics,
     events: Events,
+    pub(crate) contacts: Contacts,
     pub(crate) searches: SearchQueue,
     pub(crate) replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
     /// Includes every replica that is not quiescent, so that a tick need not visit the others.
@@ -70,6 +72,7 @@ impl Node {
             log,
             metrics,
             events,
+            contacts: Contacts::default(),
             searches: SearchQueue::default(),
             replicas: Mutex::default(),
             woken: Mutex::default(),
@@ -135,8 +138,9 @@ impl Node {
         deadline: Duration,
     ) -> Result<Bytes, NetworkError> {
         let answer = self.network.call(to, service, message, deadline).await;
-        if answer.is_err() {
-            self.metrics.message_errors.inc();
+        match answer {
+            Ok(_) => self.contacts.record(to, self.now()),
+            Err(_) => _ = self.metrics.message_errors.inc(),
         }
         answer
     }

@@ -65,6 +65,11 @@ impl Quiescence {
         self.quiescent.load(Ordering::SeqCst)
     }
 
+    /// Returns when the replica was opened or last left quiescence, on the node's monotonic clock.
+    pub(crate) fn woken_at(&self) -> Duration {
+        self.last.lock().woken_at
+    }
+
     /// Records activity on the group, which restarts the idle timer for quiescence.
     pub(crate) fn record_use(&self, now: Duration) {
         self.last.lock().used_at = now;
@@ -90,7 +95,7 @@ fn set(replica: &Replica, quiescent: bool) {
 /// a replica that has just woken gives its leader time to make contact.
 pub(crate) fn allow_elections(replica: &Replica, is_allowed: bool) {
     let (Ok(instance), last) = (replica.instance(), replica.quiescence.last.lock()) else { return };
-    let has_waited = replica.node.now() >= last.woken_at + Duration::from_millis(replica.node.settings.election_ms_min);
+    let has_waited = replica.node.now() >= last.woken_at + replica.node.settings.quorum_timeout();
     instance.enable_elections(is_allowed && has_waited && !replica.quiescence.is_quiescent());
 }
 

@@ -9,6 +9,7 @@ use crate::{
     node::Node,
     quiescence::{self, AppendHeader},
     replica::{Replica, refuse_early_votes},
+    settings::NO_VOTE_MAX,
     snapshot,
     wire::{Request, RequestBody, Response, decode_entries, decode_request},
 };
@@ -25,10 +26,11 @@ const STOPPED: &str = "the replica has stopped";
 pub(crate) struct RaftHandler(pub(crate) Weak<Node>);
 
 impl Handler for RaftHandler {
-    fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(node) = self.0.upgrade() else {
             return Box::pin(std::future::ready(Err("the node is shutting down".to_owned())));
         };
+        node.contacts.record(from, node.now());
         Box::pin(async move {
             let Some(messages) = batch::split(body.clone()) else { return answer(&node, body, false).await };
             let answers = messages.into_iter().map(|message| answer(&node, message, true));
@@ -43,6 +45,11 @@ async fn answer(node: &Node, message: Bytes, is_batched: bool) -> Result<Bytes, 
     let Some(replica) = node.replica(ReplicaId(request.to)) else {
         return Err(format!("replica {} is not open on this node", request.to));
     };
+    // A restarted replica would not keep a longer period.
+    if matches!(request.body, RequestBody::Append { no_vote_ms, .. } if Duration::from_millis(no_vote_ms) > NO_VOTE_MAX)
+    {
+        return Err("the leader relies on a longer no-vote period than this release supports".to_owned());
+    }
     // A heartbeat that waits for the disk must not delay the other responses of its batch. Any other message needs a
     // timeout too, because waiting messages would use up the transport's capacity while the disk hangs.
     let timeout = match is_batched && rest.is_empty() {
@@ -70,8 +77,12 @@ async fn answer_running(
 ) -> Result<Response, String> {
     let vote = request.vote;
     match request.body {
-        RequestBody::Append { previous, committed, entries_count } => {
+        RequestBody::Append { previous, committed, entries_count, no_vote_ms } => {
             let entries = decode_entries(previous, entries_count, rest).map_err(|error| error.to_string())?;
+            // A deposed leader gets no acknowledgement, and must not delay an election.
+            if vote.term >= instance.read(|raft| raft.vote.term) {
+                replica.leases.record_append(Duration::from_millis(no_vote_ms));
+            }
             answer_append(replica, instance, AppendHeader { vote, committed, entries_count }, previous, entries).await
         }
         RequestBody::Vote { last, .. } | RequestBody::PreVote { last } => {

@@ -6,6 +6,7 @@ use crate::{
     catch_up::CatchUp,
     check_quorum::CheckQuorum,
     confirmation::Confirmation,
+    failover::Failover,
     leader_search::{self, LeaderSearch},
     leases::Leases,
     log_repair::repair_log,
@@ -50,6 +51,7 @@ pub(crate) struct Replica {
     pub(crate) voter_change_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) quiescence: Quiescence,
     pub(crate) confirmation: Confirmation,
+    pub(crate) failover: Failover,
     pub(crate) leader_search: LeaderSearch,
     failed: Mutex<Option<Failure>>,
 }
@@ -78,6 +80,7 @@ impl Replica {
             voter_change_lock: Arc::default(),
             quiescence: Quiescence::new(now),
             confirmation: Confirmation::default(),
+            failover: Failover::default(),
             leader_search: LeaderSearch::default(),
             failed: Mutex::new(None),
             node,

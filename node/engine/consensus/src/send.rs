@@ -95,7 +95,7 @@ impl Outgoing {
             for batch in batches {
                 node.metrics.append_batches.inc_by(u64::from(kind == AppendKind::Entries));
                 let timeout = match kind {
-                    AppendKind::Heartbeat => Duration::from_millis(node.settings.heartbeat_ms),
+                    AppendKind::Heartbeat => node.settings.heartbeat(),
                     AppendKind::Entries | AppendKind::CatchUp => node.settings.append_timeout(batch.bytes),
                 };
                 node.spawn("raft appends", batch.deliver(node.clone(), to, timeout));

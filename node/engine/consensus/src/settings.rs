@@ -2,21 +2,26 @@
 
 use std::time::Duration;
 
-/// Settings for all Raft groups. They must be the same on all nodes of a cluster, because a leader's lease relies on
-/// the timeouts of its followers.
+/// The longest no-vote period that a leader may ask for. A replica that has lost track of its leaders, as after a
+/// restart, refuses votes for this long. So no release may raise it while nodes of an earlier one can follow.
+pub(crate) const NO_VOTE_MAX: Duration = Duration::from_millis(1_250);
+
+/// Settings for all Raft groups. Leases are safe even if nodes differ in them, because each append names the no-vote
+/// period that its leader relies on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// Interval between heartbeats of an active leader, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Lower bound of the randomized election timeout, in milliseconds. A follower without leader contact campaigns
-    /// after `election_ms_max` plus the randomized timeout.
-    pub election_ms_min: u64,
-    /// Upper bound of the election timeout, in milliseconds. This is also the no-vote period: for this long after
-    /// contact with its leader, a follower votes for no other replica.
-    pub election_ms_max: u64,
+    /// The no-vote period in milliseconds: for this long after an append, a follower votes for no other replica. It
+    /// campaigns when the period ends, if its leader's node has sent nothing at all meanwhile.
+    pub no_vote_ms: u64,
+    /// Time that a quorum gets to respond to a candidate or a leader, in milliseconds.
+    pub quorum_timeout_ms: u64,
+    /// Timeout of a single Raft message, in milliseconds.
+    pub message_timeout_ms: u64,
     /// Duration of the leader lease in milliseconds, measured from the send time of the last message that a quorum
-    /// acknowledged. It must be at most half of `election_ms_max`, the time for which followers refuse to vote, to
-    /// tolerate clocks that differ in speed by a factor of two.
+    /// acknowledged. It must be at most half of `no_vote_ms`, to tolerate clocks that differ in speed by a factor of
+    /// two.
     pub lease_ms: u64,
     /// Maximum payload size of one proposal, in bytes.
     pub entry_bytes_max: usize,
@@ -58,9 +63,10 @@ impl Default for Settings {
     fn default() -> Self {
         Settings {
             heartbeat_ms: 250,
-            election_ms_min: 750,
-            election_ms_max: 1_250,
-            lease_ms: 600,
+            no_vote_ms: 650,
+            quorum_timeout_ms: 750,
+            message_timeout_ms: 1_250,
+            lease_ms: 325,
             entry_bytes_max: 2 << 20,
             proposals_max: 256,
             quiesce_after_ms: Some(10_000),
@@ -83,16 +89,17 @@ impl Default for Settings {
 impl Settings {
     /// Validates the settings. The error describes the first constraint that is violated.
     pub fn check(&self) -> Result<(), String> {
-        if self.heartbeat_ms == 0 || self.election_ms_min <= 2 * self.heartbeat_ms {
-            return Err(
-                "heartbeat_ms must be above zero, and election_ms_min must be more than twice heartbeat_ms".to_owned()
-            );
+        if self.heartbeat_ms == 0 {
+            return Err("heartbeat_ms must be above zero".to_owned());
         }
-        if self.election_ms_max <= self.election_ms_min {
-            return Err("election_ms_max must be above election_ms_min".to_owned());
+        if self.no_vote_ms.min(self.quorum_timeout_ms) <= 2 * self.heartbeat_ms {
+            return Err("no_vote_ms and quorum_timeout_ms must be more than twice heartbeat_ms".to_owned());
         }
-        if self.lease_ms > self.election_ms_max / 2 {
-            return Err("lease_ms must be at most half of the no-vote period (election_ms_max)".to_owned());
+        if self.no_vote() > NO_VOTE_MAX {
+            return Err(format!("no_vote_ms must be at most {}", NO_VOTE_MAX.as_millis()));
+        }
+        if self.lease_ms > self.no_vote_ms / 2 {
+            return Err("lease_ms must be at most half of no_vote_ms".to_owned());
         }
         if self.entry_bytes_max == 0 || self.proposals_max == 0 || self.snapshot_chunk_bytes == 0 {
             return Err("entry_bytes_max, proposals_max and snapshot_chunk_bytes must be above zero".to_owned());
@@ -100,25 +107,31 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the no-vote period: how long a replica refuses to vote for others after it starts or has contact with
-    /// its leader.
+    /// Returns the no-vote period: how long this node's followers refuse to vote for others after an append.
     pub fn no_vote(&self) -> Duration {
-        Duration::from_millis(self.election_ms_max)
+        Duration::from_millis(self.no_vote_ms)
+    }
+
+    pub(crate) fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.heartbeat_ms)
+    }
+
+    pub(crate) fn quorum_timeout(&self) -> Duration {
+        Duration::from_millis(self.quorum_timeout_ms)
     }
 
     /// Returns the time after which a follower without leader contact, or a leader without confirmation by a majority,
     /// counts as isolated. It is long enough for an election and one retry.
     pub(crate) fn isolation_timeout(&self) -> Duration {
-        4 * self.no_vote()
+        4 * self.message_timeout()
     }
 
     pub(crate) fn lease(&self) -> Duration {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// Returns the timeout of a single Raft message.
     pub(crate) fn message_timeout(&self) -> Duration {
-        Duration::from_millis(self.election_ms_max)
+        Duration::from_millis(self.message_timeout_ms)
     }
 
     /// Returns the timeout of an append of `bytes` bytes: the message timeout plus 250 ms per whole MiB. An entry

@@ -19,8 +19,8 @@ pub struct Leadership {
 /// it waits for that duration to pass on another node.
 pub const CLOCK_RATIO: u32 = 2;
 
-/// Duration of a cache lease, during which another node may serve cached reads on the leader's behalf. It is shorter
-/// than the remaining time of the leader lease, even just before a heartbeat renews the leader lease.
+/// Duration of a cache lease, during which another node may serve cached reads on the leader's behalf. It must fit in
+/// the leader lease, so a leader that grants such leases sends extra heartbeats.
 pub const CACHE_LEASE_DURATION: Duration = Duration::from_millis(200);
 
 /// The leader lease: the right to serve strongly consistent reads without contacting other members.

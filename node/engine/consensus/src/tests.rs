@@ -12,6 +12,7 @@ mod state;
 
 mod adapter;
 mod components;
+mod failover;
 mod fixture;
 mod following;
 mod leading;
@@ -36,9 +37,12 @@ use harness::{DEADLINE, TestCluster, members, node, payload, replica, settings, 
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::Instant;
 
-/// The no-vote period and the lease duration of the default settings, in milliseconds.
-const NO_VOTE_MS: u64 = 1_250;
-const LEASE_MS: u64 = 600;
+/// Periods of the default settings, in milliseconds.
+const NO_VOTE_MS: u64 = 650;
+const LEASE_MS: u64 = 325;
+const ISOLATION_MS: u64 = 5_000;
+/// The no-vote period after a restart or a snapshot message.
+const NO_VOTE_MAX_MS: u64 = 1_250;
 /// Time in milliseconds within which a ticking follower without leader contact starts an election.
 const ELECTION_MS: u64 = 3_500;
 

@@ -34,6 +34,8 @@ pub(crate) enum RequestBody {
         previous: Option<LogPosition>,
         committed: Option<LogPosition>,
         entries_count: u32,
+        /// The time for which the receiver must vote for no other replica, because the leader's lease relies on it.
+        no_vote_ms: u64,
     },
     Vote {
         last: Option<LogPosition>,

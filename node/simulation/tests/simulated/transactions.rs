@@ -349,7 +349,8 @@ async fn delete_at(cluster: Arc<Cluster>, tables: [&str; 2], step: u64) -> RunRe
 fn run<F: Future<Output = RunResult>>(step: u64, at_step: impl FnOnce(Arc<Cluster>) -> F) -> RunResult {
     let mut settings = AllSettings::default();
     settings.cluster.partitions_of_new_table = Some(2);
-    settings.transactions.abandoned_after = Duration::from_secs(2);
+    // Shorter than a failover, so that recovery also aborts transactions whose coordinator is alive.
+    settings.transactions.abandoned_after = Duration::from_millis(500);
     run_reliable(step, settings, at_step)
 }
 

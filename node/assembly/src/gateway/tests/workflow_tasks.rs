@@ -153,7 +153,8 @@ async fn send_during_an_election_is_retried_and_stored_once() {
     nodes.services(1).run("sqs:sendMessage", &send).await;
     let (metric, mut retries) = ("stator_workflow_task_request_retries_total", 0.0);
     for killed in 1..=3 {
-        tokio::time::sleep(Duration::from_secs(10)).await;
+        // The group stays active. A quiescent one has no lease to wait for.
+        tokio::time::sleep(Duration::from_secs(5)).await;
         nodes.kill(killed);
         let before = nodes.metric(metric);
         nodes.services(killed % 3 + 1).run("sqs:sendMessage", &send).await;

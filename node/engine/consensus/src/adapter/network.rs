@@ -26,10 +26,7 @@ use openraft::{
 };
 use stator_environment::DiskError;
 use stator_item::{NodeId, ReplicaId};
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::Ordering};
 
 type Append = AppendEntriesRequest<Types>;
 type RpcResult<T> = Result<T, RPCError<Types>>;
@@ -69,7 +66,8 @@ impl Link {
 
     fn header(&self, append: &Append) -> Request {
         let (previous, committed) = (append.prev_log_id.map(Into::into), append.leader_commit.map(Into::into));
-        let body = RequestBody::Append { previous, committed, entries_count: append.entries.len() as u32 };
+        let (entries_count, no_vote_ms) = (append.entries.len() as u32, self.context.node.settings.no_vote_ms);
+        let body = RequestBody::Append { previous, committed, entries_count, no_vote_ms };
         Request { to: self.to.0.0, vote: append.vote.into(), body }
     }
 
@@ -179,7 +177,7 @@ impl RaftNetworkV2<Types> for Link {
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> RpcResult<VoteResponse<Types>> {
         let (node, voted_at) = (&self.context.node, *self.context.voted_at.lock());
         // Votes wait for the voters' disks but pre-votes do not, so an early retry would always start a new term.
-        if voted_at.is_some_and(|at| node.now() < at + Duration::from_millis(node.settings.election_ms_min)) {
+        if voted_at.is_some_and(|at| node.now() < at + node.settings.quorum_timeout()) {
             return Err(unreachable("an election is in progress"));
         }
         self.request_vote(request.vote, RequestBody::PreVote { last: request.last_log_id.map(Into::into) }).await

@@ -26,7 +26,7 @@ fn follower_woken_without_an_append_gives_its_leader_time_before_it_campaigns() 
         let fixture = Fixture::quiescent_follower().await;
         pause(10_000).await;
         fixture.peer(LEADER).ask(RequestBody::MayCampaign { last: Some(LAST) }).await;
-        assert!(!fixture.sends(&[Kind::PreVote], 700).await);
+        assert!(!fixture.sends(&[Kind::PreVote], NO_VOTE_MS).await);
         assert!(fixture.campaigns().await);
     });
 }

@@ -8,11 +8,12 @@ use stator_format::FormatError;
 #[test]
 fn raft_settings_are_accepted_at_each_limit_and_rejected_just_beyond_it() {
     type Set = fn(&mut Settings, u64);
-    let bounds: [(Set, u64, u64); 7] = [
+    let bounds: [(Set, u64, u64); 8] = [
         (|settings, value| settings.heartbeat_ms = value, 1, 0),
-        (|settings, value| settings.election_ms_min = value, 501, 500),
-        (|settings, value| settings.election_ms_min = value, 1_249, 1_250),
-        (|settings, value| settings.lease_ms = value, 625, 626),
+        (|settings, value| settings.quorum_timeout_ms = value, 501, 500),
+        (|settings, value| (settings.no_vote_ms, settings.lease_ms) = (value, 1), 501, 500),
+        (|settings, value| settings.no_vote_ms = value, 1_250, 1_251),
+        (|settings, value| settings.lease_ms = value, 325, 326),
         (|settings, value| settings.entry_bytes_max = value as usize, 1, 0),
         (|settings, value| settings.proposals_max = value as usize, 1, 0),
         (|settings, value| settings.snapshot_chunk_bytes = value as usize, 1, 0),

@@ -207,8 +207,9 @@ impl Handler for MockHandler {
 
 /// A mock peer that sends requests to the real replica. Its methods return `None` if the replica refuses a request.
 pub struct Peer {
-    port: Arc<dyn Network>,
+    pub port: Arc<dyn Network>,
     pub vote: VoteRecord,
+    pub no_vote_ms: u64,
 }
 
 impl Peer {
@@ -227,13 +228,19 @@ impl Peer {
 
     pub async fn append(&self, previous: LogPosition, entries: &[Entry], committed: LogPosition) -> Option<Response> {
         let (previous, committed, entries_count) = (Some(previous), Some(committed), entries.len() as u32);
-        self.send(RequestBody::Append { previous, committed, entries_count }, entries).await
+        self.send(RequestBody::Append { previous, committed, entries_count, no_vote_ms: self.no_vote_ms }, entries)
+            .await
     }
 
     /// Bootstraps the replica by sending it a complete log up to [`LAST`].
     pub async fn bootstrap(&self, voters: &[u64], learners: &[u64]) {
         let log = [vec![members_entry(at(0, 0), voters, learners)], entries(2, 1..=5)].concat();
-        let body = RequestBody::Append { previous: None, committed: Some(LAST), entries_count: 6 };
+        let body = RequestBody::Append {
+            previous: None,
+            committed: Some(LAST),
+            entries_count: 6,
+            no_vote_ms: self.no_vote_ms,
+        };
         assert_eq!(self.send(body, &log).await, Some(Response::Appended));
     }
 
@@ -306,7 +313,7 @@ impl Fixture {
     }
 
     pub fn peer(&self, vote: VoteRecord) -> Peer {
-        Peer { port: self.cluster.port(vote.candidate - 100), vote }
+        Peer { port: self.cluster.port(vote.candidate - 100), vote, no_vote_ms: NO_VOTE_MS }
     }
 
     pub fn clear_recorded(&self) {

@@ -107,7 +107,7 @@ fn follower_reports_itself_isolated_after_seconds_without_leader_contact() {
     run(async {
         let fixture = Fixture::follower(settings()).await;
         fixture.peer(LEADER).heartbeat(LAST).await;
-        pause(4 * NO_VOTE_MS - 50).await;
+        pause(ISOLATION_MS - 50).await;
         assert!(!fixture.group().is_isolated());
         pause(100).await;
         assert!(fixture.group().is_isolated() && fixture.leadership().leader.is_some());
@@ -131,7 +131,7 @@ fn follower_that_was_quiescent_for_long_counts_as_isolated_until_it_reaches_its_
             assert!(!group.is_isolated());
             fixture.on(&[2], &[Kind::Inquire], act);
             for _ in 0..2 {
-                pause(5 * NO_VOTE_MS).await;
+                pause(ISOLATION_MS + 1_000).await;
                 assert!(group.is_isolated());
                 assert_eq!(group.confirm_leadership(DEADLINE).await.is_ok(), confirms);
                 assert_eq!((group.is_isolated(), fixture.activity()), (!confirms, Activity::Quiescent));
@@ -155,7 +155,7 @@ fn follower_among_five_counts_as_isolated_unless_a_majority_has_its_term() {
                 assert!(group.is_isolated(), "the leader may be in the same minority");
                 assert_eq!(group.confirm_leadership(DEADLINE).await.is_ok(), confirms);
                 assert_eq!(group.is_isolated(), !confirms);
-                pause(5 * NO_VOTE_MS).await;
+                pause(ISOLATION_MS + 1_000).await;
             }
             assert_eq!(leader.ask(RequestBody::Term).await, Some(Response::Term(LEADER.term)));
         });
@@ -244,7 +244,7 @@ fn batched_heartbeats_are_answered_independently() {
         // Replica 7 blocks because it must first save its leader's vote, and replica 8 does not exist.
         fixture.cluster.log(1).break_syncs(Fault::Hangs);
         let heartbeat = |number, previous| {
-            let body = RequestBody::Append { previous, committed: None, entries_count: 0 };
+            let body = RequestBody::Append { previous, committed: None, entries_count: 0, no_vote_ms: NO_VOTE_MS };
             encode(&Request { to: replica(number).0, vote: LEADER, body })
         };
         let sent = [heartbeat(7, None), heartbeat(1, Some(LAST)), heartbeat(8, None), heartbeat(1, Some(at(2, 9)))];

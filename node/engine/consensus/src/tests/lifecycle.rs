@@ -99,7 +99,7 @@ fn restarted_voter_neither_votes_nor_campaigns_until_earlier_leader_leases_have_
             (fixture.activity(), fixture.group().cache_lease_remaining()),
             (Activity::Quiescent, Duration::ZERO)
         );
-        pause(NO_VOTE_MS - 60).await;
+        pause(NO_VOTE_MAX_MS - 60).await;
         for is_over in [false, true] {
             assert!(is_over || fixture.recorded(&[Kind::PreVote, Kind::Vote]).is_empty());
             for request in &requests {
@@ -280,7 +280,7 @@ fn restarted_sole_voter_that_followed_another_leader_waits_for_its_lease_to_expi
     run(async {
         let mut fixture = Fixture::follower_among(settings(), &[1], &[2]).await;
         fixture.restart().await;
-        pause(NO_VOTE_MS - 50).await;
+        pause(NO_VOTE_MAX_MS - 50).await;
         assert!(!fixture.leadership().leads);
         fixture.cluster.leader([1]).await;
     });

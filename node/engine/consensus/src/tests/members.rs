@@ -190,6 +190,7 @@ fn leadership_transfer_ends_as_soon_as_any_member_is_elected() {
         run(async {
             let fixture = Fixture::leader(quiescing()).await;
             fixture.becomes(Activity::Quiescent).await;
+            fixture.on(&[2, 3], &[Kind::PreVote], Reaction::Refuse);
             let election = async {
                 fixture.first(Kind::Transfer).await;
                 assert_eq!(fixture.activity(), Activity::Active);
@@ -199,6 +200,7 @@ fn leadership_transfer_ends_as_soon_as_any_member_is_elected() {
                 let vote = RequestBody::Vote { last: Some(at(1, 1)), for_transfer: true };
                 fixture.peer(candidate(2, winner)).ask(vote).await;
                 fixture.peer(leader(2, winner)).heartbeat(at(1, 1)).await;
+                fixture.on(&[2, 3], &[Kind::PreVote], Reaction::Accept);
             };
             match tokio::join!(transfer(&fixture, 3), election).0 {
                 outcome if winner == 3 => outcome.expect("the leadership transfer should succeed"),

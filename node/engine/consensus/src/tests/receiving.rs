@@ -163,7 +163,8 @@ fn replica_requests_a_new_snapshot_after_an_interrupted_transfer() {
             let peer = fixture.peer(if cause == "another leader" { leader(3, 3) } else { LEADER });
             assert_eq!(fixture.peer(leader(1, 3)).heartbeat(LAST).await, Some(Response::HigherVote(LEADER)));
             assert_eq!(peer.heartbeat(LAST).await, Some(conflict(&[])), "{cause}");
-            let from_the_start = RequestBody::Append { previous: None, committed: None, entries_count: 0 };
+            let from_the_start =
+                RequestBody::Append { previous: None, committed: None, entries_count: 0, no_vote_ms: NO_VOTE_MS };
             assert_eq!(peer.ask(from_the_start).await, Some(Response::NeedsSnapshot));
             assert_eq!(peer.ask(RequestBody::Inquire { last: LAST }).await, Some(Response::NotLeading));
             assert_eq!(
@@ -189,7 +190,7 @@ fn replica_installing_a_snapshot_refuses_votes_while_a_leader_lease_may_be_valid
                 "a crash" => fixture.restart().await,
                 _ => _ = sender.last(1).await,
             }
-            for (wait_ms, votes) in [(NO_VOTE_MS - 50, false), (50, true)] {
+            for (wait_ms, votes) in [(NO_VOTE_MAX_MS - 50, false), (50, true)] {
                 pause(wait_ms).await;
                 assert_eq!(fixture.peer(candidate(3, 3)).ask(vote_for(SNAPSHOT)).await.is_some(), votes, "{after}");
             }
@@ -207,7 +208,7 @@ fn replica_installing_a_snapshot_rejects_candidates_that_lack_entries_it_acknowl
             Sender(fixture.peer(LEADER), 1).first(SNAPSHOT).await.expect("the installation should start");
             fixture.restart().await;
             sender.first(at(2, 10)).await.expect("the installation should restart");
-            pause(NO_VOTE_MS).await;
+            pause(NO_VOTE_MAX_MS).await;
             let voted = |vote, granted| Some(Response::Voted { vote, granted, last: Some(end) });
             assert_eq!(rival.ask(vote_for(at(2, end.index - 1))).await, voted(LEADER, false));
             assert_eq!(rival.ask(RequestBody::PreVote { last: Some(end) }).await, voted(LEADER, true));
@@ -215,7 +216,7 @@ fn replica_installing_a_snapshot_rejects_candidates_that_lack_entries_it_acknowl
             assert_eq!(rival.ask(vote_for(end)).await, voted(rival.vote, true));
             assert_eq!(sender.last(1).await, None, "a chunk from the deposed leader must be rejected");
             fixture.restart().await;
-            pause(NO_VOTE_MS).await;
+            pause(NO_VOTE_MAX_MS).await;
             assert_eq!(fixture.peer(candidate(3, 2)).ask(vote_for(end)).await, voted(rival.vote, false));
         });
     }

@@ -73,7 +73,8 @@ fn quiescent_follower_forgets_its_leader_if_the_leaders_node_dies_or_a_vote_is_r
         fixture.cluster.groups(1).node_is_dead(node(3));
         active.group().search_for_leader();
         assert!(active.group().knows_leader() && fixture.group().knows_leader());
-        assert!(!active.sends(ALL, NO_VOTE_MS).await);
+        assert!(!active.sends(ALL, NO_VOTE_MS - 50).await);
+        pause(100).await;
         fixture.peer(candidate(3, 3)).ask(vote_for(LAST)).await;
         assert!(!fixture.group().knows_leader() && fixture.campaigns().await);
     });

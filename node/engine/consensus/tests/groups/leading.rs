@@ -70,6 +70,31 @@ fn crashed_leader_is_replaced_without_losing_acknowledged_writes() {
 }
 
 #[test]
+fn crashed_or_isolated_leader_is_replaced_in_one_term_soon_after_the_no_vote_period() {
+    for seed in 0..24 {
+        simulate(seed, async move {
+            let count = if seed % 4 < 2 { 3 } else { 5 };
+            let (mut cluster, leader) = TestCluster::cluster(seed, settings(), count).await;
+            tokio::time::sleep(std::time::Duration::from_millis(1_000 + 37 * seed)).await;
+            let term = cluster.leadership(leader).term;
+            // The followers' logs may differ, because the second entry is in flight.
+            cluster.group(leader).propose(payload(0)).await.expect("the proposal should commit");
+            let _in_flight = cluster.group(leader).propose(payload(1));
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            if seed % 2 == 0 {
+                cluster.crash(leader);
+            } else {
+                cluster.isolate(leader);
+            }
+            let start = tokio::time::Instant::now();
+            let next = cluster.leader((1..=count).filter(|number| *number != leader)).await;
+            assert!(start.elapsed().as_millis() < 800, "seed {seed} took {:?}", start.elapsed());
+            assert_eq!(cluster.leadership(next).term, term + 1, "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn isolated_leader_commits_nothing() {
     simulate(5, async {
         let (cluster, leader) = TestCluster::cluster(5, settings(), 3).await;

@@ -1,19 +1,21 @@
 //! Tests of leader leases and of the voting rules that protect them.
 
 use crate::harness::{DEADLINE, TestCluster, members, node, payload, replica, settings, simulate, wait};
-use stator_consensus::ConsensusError;
+use stator_consensus::{ConsensusError, Settings};
 use std::time::Duration;
 use tokio::time::Instant;
 
 #[test]
 fn lease_expires_before_a_new_leader_can_be_elected() {
     // The old leader's lease must expire before a new election even if its clock runs at half or twice the speed of the
-    // other clocks.
-    for (seed, percent) in [(1, 100), (2, 50), (3, 200), (4, 100)] {
+    // other clocks, and if its settings give it a longer lease than theirs would.
+    let slow = Settings { no_vote_ms: 1_250, lease_ms: 625, ..settings() };
+    for (seed, percent, own) in [(1, 100, settings()), (2, 50, settings()), (3, 200, settings()), (4, 50, slow)] {
         simulate(seed, async move {
             let mut cluster = TestCluster::new(seed, settings());
             cluster.skew(1, percent);
             for number in 1..=3 {
+                cluster.settings = if number == 1 { own.clone() } else { settings() };
                 cluster.boot(number);
                 cluster.open(number).await;
             }

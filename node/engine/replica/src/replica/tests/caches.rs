@@ -88,6 +88,8 @@ async fn leader_grants_cache_leases_only_to_caches_that_subscribed_in_its_curren
     assert_eq!(first.replica.watch(&Arc::default(), WaitPolicy::Writes).await, None);
     second.send(put("a", 1)).await.unwrap();
     second.transfer(&first).await;
+    first.replica.group().read_index(SECOND).await.unwrap();
+    sleep(MS).await;
     assert_eq!(
         first.replica.grant_cache_lease(&watcher, CACHE_LEASE_DURATION),
         CacheLease::WatchEnded,
