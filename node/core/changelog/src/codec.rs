@@ -1,11 +1,13 @@
 //! The storage encoding of a change record. The sequence number is part of the row key, so it is not encoded here.
 //!
 //! Layout, with sizes in bytes: version (1) | kind (1) | writer (1) | origin (1) | timestamp (16) | creation time (8) |
-//! flags for the images present (1) | old image length (4, only if both images are present) | images.
+//! flags for the images present (1) | images. If both images are present, they are the length of the new image (4), the
+//! new image, and the old image as its [delta](crate::delta) from the new one.
 //!
 //! Decoding an encoded record returns the same record. Invalid bytes return an error and never cause a panic.
 
 use crate::{
+    delta,
     record::{ChangeKind, ChangeRecord, ChangedBy},
     sequence::SequenceNumber,
 };
@@ -13,7 +15,7 @@ use bytes::Bytes;
 use stator_item::{Lineage, Timestamp};
 
 /// The format version of the change records that this release writes.
-pub const RECORD_VERSION: u8 = 4;
+pub const RECORD_VERSION: u8 = 5;
 
 /// Size of the fields before the creation time. `HEADER_BYTES` adds the creation time and the image flags.
 const PREFIX_BYTES: usize = 1 + 1 + 1 + 1 + Timestamp::BYTES;
@@ -32,11 +34,19 @@ pub enum RecordError {
     Damaged(&'static str),
 }
 
+/// Returns the approximate size in bytes of a decoded record. Pages are limited by this size, because the stored size
+/// may be only half of it.
+pub fn record_bytes(record: &ChangeRecord) -> usize {
+    match (&record.old_image, &record.new_image) {
+        (Some(old), Some(new)) => HEADER_BYTES + 4 + old.len() + new.len(),
+        (old, new) => HEADER_BYTES + old.as_ref().or(new.as_ref()).map_or(0, Bytes::len),
+    }
+}
+
 /// Encodes a change record for storage, without its sequence number.
 pub fn encode_record(record: &ChangeRecord) -> Vec<u8> {
     let (old, new) = (record.old_image.as_deref(), record.new_image.as_deref());
-    let images_bytes = old.map_or(0, <[u8]>::len) + new.map_or(0, <[u8]>::len);
-    let mut out = Vec::with_capacity(HEADER_BYTES + 4 + images_bytes);
+    let mut out = Vec::with_capacity(record_bytes(record) + delta::STEP_BYTES);
     out.extend_from_slice(&[RECORD_VERSION, kind_tag(record.kind), writer_tag(record.by), record.origin]);
     out.extend_from_slice(&record.timestamp.to_bytes());
     out.extend_from_slice(&record.created_ms.to_be_bytes());
@@ -46,13 +56,15 @@ pub fn encode_record(record: &ChangeRecord) -> Vec<u8> {
         out.extend_from_slice(&lineage);
     }
     out.push(if old.is_some() { OLD_IMAGE } else { 0 } | if new.is_some() { NEW_IMAGE } else { 0 });
-    if let (Some(old), Some(_)) = (old, new) {
-        let old_bytes =
-            u32::try_from(old.len()).expect("an image is an item, and the item size limit is far below u32::MAX");
-        out.extend_from_slice(&old_bytes.to_be_bytes());
+    if let (Some(old), Some(new)) = (old, new) {
+        let new_bytes =
+            u32::try_from(new.len()).expect("an image is an item, and the item size limit is far below u32::MAX");
+        out.extend_from_slice(&new_bytes.to_be_bytes());
+        out.extend_from_slice(new);
+        delta::encode(new, old, &mut out);
+    } else {
+        out.extend_from_slice(old.or(new).unwrap_or_default());
     }
-    out.extend_from_slice(old.unwrap_or_default());
-    out.extend_from_slice(new.unwrap_or_default());
     out
 }
 
@@ -70,12 +82,13 @@ pub fn decode_record(sequence: SequenceNumber, stored: &[u8]) -> Result<ChangeRe
     let (&present, images) = rest.split_first().ok_or(TRUNCATED)?;
     let (old_image, new_image) = match present {
         0 => return Err(RecordError::Damaged("it has neither an old nor a new image")),
-        OLD_IMAGE => (Some(images), None),
-        NEW_IMAGE => (None, Some(images)),
+        OLD_IMAGE => (Some(Bytes::copy_from_slice(images)), None),
+        NEW_IMAGE => (None, Some(Bytes::copy_from_slice(images))),
         3 => {
-            let (old_bytes, images) = images.split_first_chunk::<4>().ok_or(TRUNCATED)?;
-            let (old, new) = images.split_at_checked(u32::from_be_bytes(*old_bytes) as usize).ok_or(TRUNCATED)?;
-            (Some(old), Some(new))
+            let (new_bytes, images) = images.split_first_chunk::<4>().ok_or(TRUNCATED)?;
+            let (new, old) = images.split_at_checked(u32::from_be_bytes(*new_bytes) as usize).ok_or(TRUNCATED)?;
+            let old = delta::decode(new, old).ok_or(RecordError::Damaged("its old image is invalid"))?;
+            (Some(old.into()), Some(Bytes::copy_from_slice(new)))
         }
         _ => return Err(RecordError::Damaged("its image flags are invalid")),
     };
@@ -94,8 +107,8 @@ pub fn decode_record(sequence: SequenceNumber, stored: &[u8]) -> Result<ChangeRe
         timestamp: Timestamp::from_bytes(timestamp),
         created_ms: u64::from_be_bytes(*created_ms),
         origin,
-        old_image: old_image.map(Bytes::copy_from_slice),
-        new_image: new_image.map(Bytes::copy_from_slice),
+        old_image,
+        new_image,
     })
 }
 
@@ -185,7 +198,7 @@ mod tests {
                 *first = RECORD_VERSION;
             }
             if let Ok(record) = decode_record(SequenceNumber(1), &bytes) {
-                prop_assert_eq!(encode_record(&record), bytes);
+                prop_assert_eq!(decode_record(record.sequence, &encode_record(&record)), Ok(record));
             }
         }
     }

@@ -7,11 +7,12 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod codec;
+pub mod delta;
 pub mod record;
 pub mod sequence;
 pub mod shard;
 
-pub use codec::{RecordError, decode_record, encode_record};
+pub use codec::{RecordError, decode_record, encode_record, record_bytes};
 pub use record::{ChangeKind, ChangeRecord, ChangedBy};
 pub use sequence::{SequenceNumber, SequenceNumberError};
 pub use shard::{Lineage, LineageError, Shard, ShardClose, ShardId, ShardIdError, ShardRange, StreamSegment};

@@ -109,10 +109,10 @@ fn apply_effects(
     state: &mut PartitionState,
     writes: &mut RowWrites,
 ) -> bool {
-    let Effects { rows, counts, change, dedup_record, state: changed, parts: changes, items } = effects;
+    let Effects { rows, counts, change, has_deltas, dedup_record, state: changed, parts: changes, items } = effects;
     assert!(rows.is_empty() && items.is_empty() || !state.is_closed(), "rows must not be written to a deleted table");
     let mut counted = false;
-    let command_effects = ItemEffects { rows, counts, change, is_prepared: false };
+    let command_effects = ItemEffects { rows, counts, change, has_deltas, is_prepared: false };
     for item in items.into_iter().chain([command_effects]) {
         counted |= apply_item(item, (entry, timestamp), state, writes);
     }
@@ -131,16 +131,15 @@ fn apply_effects(
 
 /// Applies the changes that the leader computed for one item. Returns whether the item or byte counters changed.
 fn apply_item(
-    item: ItemEffects,
+    mut item: ItemEffects,
     (entry, timestamp): (EntryNumber, Timestamp),
     state: &mut PartitionState,
     writes: &mut RowWrites,
 ) -> bool {
-    let ItemEffects { mut rows, counts, change, is_prepared } = item;
-    if is_prepared && let Some(RowWrite { key, value: Some(value) }) = rows.first_mut() {
-        let item = state.parts.prepared_item(key).expect("a prepared item is stored as long as its intent exists");
-        *value = [&value[..], item].concat().into();
-    }
+    item.restore_copies(|key| {
+        &state.parts.prepared_item(key).expect("a prepared item is stored as long as its intent exists")[..]
+    });
+    let ItemEffects { rows, counts, change, .. } = item;
     for RowWrite { key, value } in rows {
         match value {
             Some(value) => writes.put(FamilyKind::Items, key, value),

@@ -7,7 +7,7 @@ use crate::parts::PartChange;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
-use stator_changelog::ChangeRecord;
+use stator_changelog::{ChangeRecord, delta};
 use stator_commands::{CommandId, EntryNumber};
 use stator_format::first_version;
 use stator_item::{IndexNumber, Timestamp, row::ROW_HEADER_BYTES};
@@ -33,6 +33,8 @@ pub struct Effects {
     pub counts: Vec<CountChange>,
     /// The record to append to the change log, if the log has a consumer such as a stream or global index.
     pub change: Option<ChangeRecord>,
+    /// As in [`ItemEffects`].
+    pub has_deltas: bool,
     /// The command's id and reply, stored so that a retry has no second effect.
     pub dedup_record: Option<DedupRecord>,
     /// A change to the partition as a whole.
@@ -53,19 +55,21 @@ pub struct ItemEffects {
     pub counts: Vec<CountChange>,
     /// The record to append to the change log, if the log has a consumer such as a stream or global index.
     pub change: Option<ChangeRecord>,
+    /// Whether the images in `change` are [deltas](delta) from the value of the first row, as they are in a Raft entry.
+    pub has_deltas: bool,
     /// Whether the first row writes an item that a transaction has prepared. The Raft entry then carries only the row's
     /// header, because every replica already stores the item in the transaction's intent.
     pub is_prepared: bool,
 }
 
 impl From<Effects> for ItemEffects {
-    fn from(Effects { rows, counts, change, dedup_record, state, parts, items }: Effects) -> ItemEffects {
+    fn from(Effects { rows, counts, change, has_deltas, dedup_record, state, parts, items }: Effects) -> ItemEffects {
         debug_assert!(
             dedup_record.is_none() && state.is_none(),
             "an item's effects must not include command-level changes"
         );
         debug_assert!(parts.is_empty() && items.is_empty(), "an item's effects must not include command-level changes");
-        ItemEffects { rows, counts, change, is_prepared: false }
+        ItemEffects { rows, counts, change, has_deltas, is_prepared: false }
     }
 }
 
@@ -75,15 +79,40 @@ impl ItemEffects {
         EFFECTS_HEADER_BYTES + written_bytes(&self.rows, self.change.as_ref())
     }
 
-    /// If a transaction has prepared this write, truncates the item's row so that only the row header remains. The item
-    /// can be omitted because the transaction's intent already stores it.
-    fn strip_prepared_items(&mut self) {
+    fn remove_copies(&mut self) {
+        self.has_deltas = encode_deltas(&self.rows, &mut self.change);
         if self.is_prepared
             && let Some(row) = self.rows.first_mut().and_then(|row| row.value.as_mut())
         {
             row.truncate(ROW_HEADER_BYTES);
         }
     }
+
+    /// Reverses [`Effects::remove_copies`], given a function that returns the prepared item for a row key.
+    pub(crate) fn restore_copies<'a>(&mut self, prepared_item: impl FnOnce(&[u8]) -> &'a [u8]) {
+        let Some(RowWrite { key, value: Some(row) }) = self.rows.first_mut() else { return };
+        if self.is_prepared {
+            *row = [&row[..], prepared_item(key)].concat().into();
+        }
+        for image in images(&mut self.change).filter(|_| self.has_deltas) {
+            *image = delta::decode(row, image).expect("the leader has encoded the delta from this row").into();
+        }
+    }
+}
+
+fn images(change: &mut Option<ChangeRecord>) -> impl Iterator<Item = &mut Bytes> {
+    change.iter_mut().flat_map(|change| [&mut change.old_image, &mut change.new_image]).flatten()
+}
+
+/// Replaces the images with their deltas from the first row. Returns `false` if there is no such row or no image.
+fn encode_deltas(rows: &[RowWrite], change: &mut Option<ChangeRecord>) -> bool {
+    let Some(RowWrite { value: Some(row), .. }) = rows.first() else { return false };
+    for image in images(change) {
+        let mut encoded = Vec::new();
+        delta::encode(row, image, &mut encoded);
+        *image = encoded.into();
+    }
+    change.is_some()
 }
 
 fn length(bytes: &Option<Bytes>) -> usize {
@@ -96,9 +125,11 @@ fn written_bytes(rows: &[RowWrite], change: Option<&ChangeRecord>) -> usize {
 }
 
 impl Effects {
-    /// Removes the item data that every replica already stores in transaction intents.
-    pub(crate) fn strip_prepared_items(&mut self) {
-        self.items.iter_mut().for_each(ItemEffects::strip_prepared_items);
+    /// Removes the copies of each item that a replica can derive: those in the change record, and the row's own if a
+    /// transaction's intent already stores it.
+    pub(crate) fn remove_copies(&mut self) {
+        self.has_deltas = encode_deltas(&self.rows, &mut self.change);
+        self.items.iter_mut().for_each(ItemEffects::remove_copies);
     }
 
     /// Returns the approximate size of these changes in bytes, in memory and in a Raft entry.
@@ -164,4 +195,4 @@ pub struct Entry {
     pub effects: Vec<Effects>,
 }
 
-first_version!(10, Entry => "log entry");
+first_version!(11, Entry => "log entry");

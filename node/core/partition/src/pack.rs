@@ -56,7 +56,7 @@ impl Pack {
             self.after = overlay.last_entry();
         }
         overlay.add(self.number, &effects, timestamp);
-        effects.strip_prepared_items();
+        effects.remove_copies();
         self.bytes += effects.bytes();
         self.timestamp = timestamp;
         self.effects.push(effects);

@@ -3,13 +3,13 @@
 use super::{RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardRecords, StreamRecord};
 use bytes::Bytes;
 use stator_catalog::{KeySchema, StreamView};
-use stator_changelog::{ChangeRecord, SequenceNumber};
+use stator_changelog::{ChangeRecord, SequenceNumber, record_bytes};
 use stator_item::{Item, KeyPart, KeyPosition, RowError, row, size};
 use stator_rows::ReadError;
 use std::ops::{ControlFlow, RangeInclusive};
 
-/// Maximum number of stored bytes that one read scans. The limit on returned bytes is not enough, because the view type
-/// may omit most of a stored record.
+/// Maximum size of the change records that one read scans. The limit on returned bytes is not enough, because the view
+/// type may omit most of a record.
 const SCANNED_BYTES_MAX: usize = 8 << 20;
 
 /// Collects the records of one [`ReadShard`], reduced to the stream's view type.
@@ -47,8 +47,8 @@ impl<'a> PageBuilder<'a> {
     }
 
     /// Adds the next record if it fits, as the first always does. Returns `Break` once the page is full.
-    pub fn push(&mut self, record: ChangeRecord, stored_bytes: usize) -> Result<ControlFlow<()>, ReadError> {
-        self.scanned_bytes += stored_bytes;
+    pub fn push(&mut self, record: ChangeRecord) -> Result<ControlFlow<()>, ReadError> {
+        self.scanned_bytes += record_bytes(&record);
         if self.leaves_out(&record)? {
             self.next = record.sequence.next();
             let is_full = self.scanned_bytes >= SCANNED_BYTES_MAX;

@@ -39,9 +39,9 @@ fn change_log_read_starts_after_the_given_record_and_respects_the_byte_limit() {
     assert!(changes(&leader, 5, u64::MAX).is_empty());
     assert!(changes(&leader, 99, u64::MAX).is_empty());
     assert_eq!(changes(&leader, 1, 0), [2], "at least one record is returned, even with a byte limit of 0");
-    let stored = leader.replica.store.family(FamilyKind::Changes).nth(1).unwrap().1.len() as u64;
-    assert_eq!(changes(&leader, 1, stored), [2]);
-    assert_eq!(changes(&leader, 1, stored + 1), [2, 3]);
+    let bytes = stator_changelog::record_bytes(&crate::testing::features::records(&leader)[1]) as u64;
+    assert_eq!(changes(&leader, 1, bytes), [2]);
+    assert_eq!(changes(&leader, 1, bytes + 1), [2, 3]);
 }
 
 /// Retention of change records for global indexes is covered by the tests of global indexes.

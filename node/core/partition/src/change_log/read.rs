@@ -5,11 +5,11 @@ use crate::{
     keys::{change_key, change_sequence, changes_bounds},
     state::ReadState,
 };
-use stator_changelog::{ChangeRecord, SequenceNumber, decode_record};
+use stator_changelog::{ChangeRecord, SequenceNumber, decode_record, record_bytes};
 use stator_rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until};
 use std::ops::ControlFlow;
 
-/// Returns the change records after `after`. Stops with the record at which the stored size reaches `bytes_max`, so at
+/// Returns the change records after `after`. Stops with the record at which their size reaches `bytes_max`, so at
 /// least one record is returned if any exists.
 pub(crate) fn changes_after(
     after: SequenceNumber,
@@ -25,8 +25,9 @@ pub(crate) fn changes_after(
     let bounds = (change_key(state.partition, first).to_vec(), end);
     let (mut records, mut bytes) = (Vec::new(), 0);
     visit_until(rows, FamilyKind::Changes, &bounds, Direction::Forward, |key, stored| {
-        records.push(record(key, stored)?);
-        bytes += stored.len() as u64;
+        let record = record(key, stored)?;
+        bytes += record_bytes(&record) as u64;
+        records.push(record);
         Ok(if bytes >= bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     let gapless = (first.0..).zip(&records).all(|(expected, record)| record.sequence.0 == expected);

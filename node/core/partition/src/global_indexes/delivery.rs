@@ -57,14 +57,10 @@ fn evaluate_delivery(
     let is_new =
         |row: &&IndexRow| key::row_key_position(&row.key).is_ok_and(|(_, position)| row.sequence > known.get(position));
     let changes: Vec<&IndexRow> = delivery.changes.iter().filter(|row| is_new(row) || repeats).collect();
-    let (count, units) = count(&changes, page, reader)?;
+    let (rows, count, units) = merge(&changes, page, reader)?;
     let (source, up_to) = (delivery.source, delivery.up_to);
     let effects = Effects {
-        rows: changes
-            .into_iter()
-            .chain(page)
-            .map(|row| RowWrite { key: row.key.clone(), value: row.value.clone() })
-            .collect(),
+        rows,
         counts: if count == CountChange::default() { Vec::new() } else { vec![count] },
         parts: vec![PartChange::SourcePositions(DeliveryReceipt { source, up_to })],
         ..Effects::default()
@@ -98,13 +94,13 @@ fn check(delivery: &Delivery, reader: &mut EvalReader<'_>) -> Result<(), Refusal
     Ok(())
 }
 
-/// Returns the change in entry count and bytes that these rows cause, and the write capacity that `changes` consume.
-/// Both are computed from the rows stored in this index partition, not from what the sending table partition assumes.
-fn count(
+/// Returns the last write of each row, the change in entry count and bytes, and the write capacity that `changes`
+/// consume. Both are computed from the rows stored in this index partition, not from what the sender assumes.
+fn merge(
     changes: &[&IndexRow],
     page: &[IndexRow],
     reader: &mut EvalReader<'_>,
-) -> Result<(CountChange, Units), ReadError> {
+) -> Result<(Vec<RowWrite>, CountChange, Units), ReadError> {
     let entry_bytes = |row: &Bytes| Ok::<u64, ReadError>(row::split_row(row)?.item_bytes as u64);
     let signed = |bytes: u64| i64::try_from(bytes).expect("an item's size fits in an i64");
     let mut count = CountChange { index: IndexNumber::ITEMS, ..CountChange::default() };
@@ -124,5 +120,6 @@ fn count(
             units += Units::of_write(old_bytes, new_bytes);
         }
     }
-    Ok((count, units))
+    let rows = latest.into_iter().map(|(key, value)| RowWrite { key: key.clone(), value: value.cloned() });
+    Ok((rows.collect(), count, units))
 }

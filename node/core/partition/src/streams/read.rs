@@ -136,21 +136,20 @@ fn first_record_since(
 
 fn record_at(sequence: SequenceNumber, state: &ReadState, rows: &dyn ReadRows) -> Result<ChangeRecord, ReadError> {
     let mut found = None;
-    for_each_record(sequence, sequence, state, rows, &mut |record, _| {
+    for_each_record(sequence, sequence, state, rows, &mut |record| {
         found = Some(record);
         Ok(ControlFlow::Break(()))
     })?;
     found.ok_or_else(|| ReadError::damaged("change log", "a record is missing"))
 }
 
-/// Calls `visit` with each record in `first..=last`, in order, and its stored size in bytes. Fails if the sequence
-/// numbers have a gap.
+/// Calls `visit` with each record in `first..=last`, in order. Fails if the sequence numbers have a gap.
 fn for_each_record(
     first: SequenceNumber,
     last: SequenceNumber,
     state: &ReadState,
     rows: &dyn ReadRows,
-    visit: &mut dyn FnMut(ChangeRecord, usize) -> Result<ControlFlow<()>, ReadError>,
+    visit: &mut dyn FnMut(ChangeRecord) -> Result<ControlFlow<()>, ReadError>,
 ) -> Result<(), ReadError> {
     let start = change_key(state.partition, first).to_vec();
     let bounds = (start, Some(change_key(state.partition, last.next()).to_vec()));
@@ -161,7 +160,7 @@ fn for_each_record(
             return Err(ReadError::damaged("change log", "a record is missing"));
         }
         expected = expected.next();
-        visit(record, stored.len())
+        visit(record)
     })
 }
 
@@ -183,7 +182,7 @@ fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> command:
     }
     let mut page = PageBuilder::new(read, &table.key, view, span);
     if read.from <= last {
-        for_each_record(read.from, last, state, rows, &mut |record, stored_bytes| page.push(record, stored_bytes))?;
+        for_each_record(read.from, last, state, rows, &mut |record| page.push(record))?;
     }
     let page = page.finish(ending);
     if read.from <= last && page.next == Some(read.from) {

@@ -92,13 +92,12 @@ impl Reader {
         let record = |sequence: u64| {
             let stored = stored.0.get((sequence - entry.first.0) as usize);
             let stored = stored.ok_or_else(|| damaged("it ends early".to_owned()))?;
-            let record = decode_record(SequenceNumber(sequence), stored).map_err(|error| damaged(error.to_string()))?;
-            Ok::<_, ArchiveError>((record, stored.len()))
+            decode_record(SequenceNumber(sequence), stored).map_err(|error| damaged(error.to_string()))
         };
         match query {
             ArchivedQuery::Since { created_ms } => {
                 let mut sequence = entry.first.0;
-                while record(sequence)?.0.created_ms < created_ms {
+                while record(sequence)?.created_ms < created_ms {
                     sequence += 1;
                 }
                 Ok(Reply::RecordPosition(SequenceNumber(sequence)))
@@ -106,8 +105,7 @@ impl Reader {
             ArchivedQuery::Records { read, key, view, ending, span } => {
                 let mut page = PageBuilder::new(&read, &key, view, span);
                 for sequence in read.from.max(entry.first).0..=entry.last.0 {
-                    let (record, stored_bytes) = record(sequence)?;
-                    if page.push(record, stored_bytes).map_err(|error| damaged(error.to_string()))?.is_break() {
+                    if page.push(record(sequence)?).map_err(|error| damaged(error.to_string()))?.is_break() {
                         break;
                     }
                 }

@@ -184,7 +184,7 @@ fn full_item_collection_or_stream_cancels_a_transaction_unless_it_is_already_pre
 
 #[test]
 fn log_entry_that_commits_a_prepared_write_does_not_contain_the_item_again() {
-    let mut leader = Leader::of(table(false, false));
+    let mut leader = Leader::of(table(false, true));
     let timestamp = prepared(&mut leader, 1, &[&put_of_size("a=1", 50_000)]);
     leader.evaluate(&finish(1, Some(timestamp)));
     let entry = leader.propose().unwrap();
