@@ -2,11 +2,14 @@
 
 import math
 import random
+import re
 
 import pytest
 
+import cluster as clusters
 from cluster import wait_until
 from refusals import refused
+from test_backup_commands import stator
 
 PROPAGATION_TIMEOUT_SECONDS = 60
 DIMENSIONS = 24
@@ -265,3 +268,39 @@ def test_vector_index_added_to_existing_table_is_backfilled_and_can_be_deleted(c
     with refused("ValidationException", "The table does not have the specified index: added"):
         search(client, table_name, "added", query_vector)
     client.delete_table(TableName=table_name)
+
+
+def test_search_is_approximate_for_many_vectors_also_after_a_restart_and_a_split(tmp_path):
+    cluster = clusters.start(clusters.one_durable_node(tmp_path))
+    node, client = cluster.nodes[0], cluster.client()
+    node.data = tmp_path / "data"
+    vectors = {str(number): vector(number) for number in range(2_600)}
+
+    def mode():
+        status = node.status()
+        return status and status["tables"][0]["vector_searches"].get("all")
+
+    def check_searches():
+        wait_until(lambda: mode() == "approximate", PROPAGATION_TIMEOUT_SECONDS, "an approximate search")
+        queries = [vector(f"query-{number}") for number in range(10)]
+        found = [{id for id, _ in search(client, "many", "all", query, 10)} for query in queries]
+        assert sum(len(ids & set(nearest(vectors, query, distance, 10))) for ids, query in zip(found, queries)) >= 95
+        assert cluster.metric("stator_replica_vector_codes_bytes") > 0
+
+    try:
+        create_and_wait(client, "many", [index("all", "EUCLIDEAN")])
+        wait_until(lambda: mode() == "exact (few vectors)", description="the status of the empty index")
+        items = [{"id": {"S": id}, "embedding": {"L": numbers(values)}} for id, values in vectors.items()]
+        for first in range(0, len(items), 25):
+            puts = [{"PutRequest": {"Item": item}} for item in items[first : first + 25]]
+            assert not client.batch_write_item(RequestItems={"many": puts})["UnprocessedItems"]
+        wait_until(lambda: search(client, "many", "all", vectors["2599"], 1) == [("2599", 0)], 60, "all vectors")
+        check_searches()
+        assert re.search(r"many/all +approximate", stator(node, "status"))
+        node.stop()
+        clusters.start(cluster)
+        check_searches()
+        stator(node, "tables", "split", "many", "--index", "all", "--count", 2)
+        check_searches()
+    finally:
+        cluster.kill()

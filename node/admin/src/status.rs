@@ -256,6 +256,11 @@ impl ClusterSnapshot {
                 *longest_ms = (*longest_ms).max(*lag_ms);
             }
         }
+        for index in description.global_indexes.iter().filter(|index| index.vector.is_some()) {
+            let reports = catalog.routing().partitions(index.id).flat_map(|partition| self.reports_of(partition.id));
+            let mode = reports.filter_map(|(_, report)| report.search_mode).max();
+            summary.vector_searches.extend(mode.map(|mode| (index.name.clone(), mode.name().to_owned())));
+        }
         summary
     }
 
@@ -319,6 +324,7 @@ fn table(table: &TableDescription, TableTotals { partitions, items, bytes }: Tab
         items,
         bytes,
         lags_ms: Default::default(),
+        vector_searches: Default::default(),
         stream_bytes: 0,
     }
 }

@@ -102,6 +102,7 @@ impl NodeSettings {
         settings.workflows.retention = self.events.workflow_retention;
         settings.workflows.memory_bytes = as_usize(self.memory.0 / 16);
         settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
+        settings.replica.vector_codes_bytes_max = as_usize(self.memory_budget().storage / 3);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
         settings.replica.read_threads_max = read_threads_max();
         if let Some(disk) = crate::resources::disk_space(&self.data) {

@@ -197,6 +197,9 @@ fn tables(tables: &[Table]) {
     let heads = ["TABLE", "STATUS", "PARTITIONS", "ITEMS", "SIZE"].into_iter().chain(has_streams.then_some("STREAM"));
     let heads = heads.chain(lags.iter().map(String::as_str));
     section(&heads.collect::<Vec<_>>(), rows.collect());
+    let searches = tables.iter().flat_map(|table| table.vector_searches.iter().map(|search| (&table.name, search)));
+    let searches = searches.map(|(table, (index, search))| vec![format!("{table}/{index}"), search.clone()]);
+    section(&["VECTOR INDEX", "SEARCH"], searches.collect::<BTreeSet<_>>().into_iter().collect());
 }
 
 /// Prints a blank line and a table, unless there are no rows.
@@ -247,6 +250,7 @@ fn as_json(status: &StatusReply) -> Value {
         json!({
             "id": table.id, "name": table.name, "status": table.status, "partitions": table.partitions,
             "items": table.items, "bytes": table.bytes, "stream_bytes": table.stream_bytes, "lags_ms": table.lags_ms,
+            "vector_searches": table.vector_searches,
         })
     });
     let partitions = status.partitions.iter().map(|partition| {

@@ -28,7 +28,8 @@ pub struct Search {
     pub filter: Option<SearchFilter>,
     /// The attributes to return for each item. `None` returns all attributes in the index except the vector.
     pub projection: Option<Projection>,
-    /// The limit on scanned bytes. The scan stops after the row that reaches this limit.
+    /// The limit on scanned bytes. An exact search stops after the row that reaches it, and an approximate one reads a
+    /// few times as much.
     pub bytes_max: u64,
 }
 
@@ -49,7 +50,7 @@ pub enum SearchRange {
 pub struct SearchResult {
     /// The neighbours found, nearest first.
     pub nearest: Vec<Neighbour>,
-    /// The total size in bytes of the vectors that were compared.
+    /// The total size in bytes of the vectors whose exact distance was computed.
     pub vectors_bytes: u64,
     /// The row key after which the next page resumes, or `None` if this partition has nothing left to scan.
     pub stopped: Option<Bytes>,
@@ -87,8 +88,10 @@ impl NearestNeighbours {
         self.found.last().filter(|_| self.found.len() >= self.count_max).map(|last| last.distance)
     }
 
-    /// Adds a neighbour, and drops the farthest one if the maximum count is exceeded.
+    /// Adds a neighbour, and drops the farthest one if the maximum count is exceeded. It replaces one with the same row
+    /// key, because the pages of an approximate search overlap.
     pub fn add(&mut self, neighbour: Neighbour) {
+        self.found.retain(|other| other.row_key != neighbour.row_key);
         let is_nearer = |other: &Neighbour| {
             other.distance.total_cmp(&neighbour.distance).then_with(|| other.row_key.cmp(&neighbour.row_key)).is_lt()
         };
@@ -122,7 +125,7 @@ mod tests {
             let mut all: Vec<Neighbour> = distances.iter().enumerate().map(neighbour).collect();
             let (mut one, mut other) = (NearestNeighbours::new(count_max), NearestNeighbours::new(count_max));
             all.iter().for_each(|neighbour| one.add(neighbour.clone()));
-            all.iter().rev().for_each(|neighbour| other.add(neighbour.clone()));
+            all.iter().rev().chain(&all).for_each(|neighbour| other.add(neighbour.clone()));
             all.sort_by(|one, other| one.distance.total_cmp(&other.distance));
             all.truncate(count_max);
             prop_assert_eq!(one.distance_max(), all.get(count_max - 1).map(|last| last.distance));

@@ -4,7 +4,7 @@ mod page;
 mod search;
 
 pub use page::read_page;
-pub use search::search_page;
+pub use search::{ScanCodes, search_page};
 
 use stator_catalog::KeySpan;
 use stator_item::TableId;

@@ -1,10 +1,8 @@
 //! Nearest-neighbour search in a vector index.
-//!
-//! The search compares every vector in the requested range, so the result is exact. AWS's result is approximate.
 
 use crate::{
     command::{Answer, Read},
-    scan::search_page,
+    scan::{ScanCodes, search_page},
     state::ReadState,
 };
 use stator_commands::{Reply, vectors::Search};
@@ -12,8 +10,17 @@ use stator_rows::ReadRows;
 
 impl Read for Search {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        match state.table() {
-            Ok(table) => Ok(search_page(self, table, (&state.progress).into(), rows)?.map(Reply::SearchResult)),
+        state.search(self, rows, &|_| None)
+    }
+}
+
+impl ReadState {
+    /// Runs one page of a search. It is approximate if `scan_codes` returns candidates, and exact otherwise.
+    pub fn search(&self, search: &Search, rows: &dyn ReadRows, scan_codes: ScanCodes<'_>) -> Answer {
+        match self.table() {
+            Ok(table) => {
+                Ok(search_page(search, table, (&self.progress).into(), rows, scan_codes)?.map(Reply::SearchResult))
+            }
             Err(refusal) => Ok(Err(refusal)),
         }
     }

@@ -6,6 +6,12 @@
 //! Source: Amazon DynamoDB Developer Guide, "Writing items with vector data", "Data synchronization between tables and
 //! vector indexes".
 
+mod codes;
+mod quantizer;
+
+pub use codes::{APPROXIMATE_VECTORS_MIN, Candidate, Candidates, CodeScan, ScanOrder, VectorCodes};
+pub use quantizer::Quantizer;
+
 use crate::access::ReadError;
 use stator_catalog::{DistanceFunction, VectorSchema};
 use stator_item::{Item, Number, Value, row};
@@ -74,6 +80,12 @@ pub fn of_entry<'e>(schema: &VectorSchema, entry: &'e [u8]) -> Result<&'e [u8], 
     let vector = row::get_binary(entry, &schema.attribute)?;
     let vector = vector.filter(|vector| vector.len() == schema.dimensions * DIMENSION_BYTES);
     vector.ok_or_else(|| ReadError::damaged("vector index entry", "its vector is missing or has the wrong size"))
+}
+
+/// Returns the vector in a stored index row.
+pub fn of_row(schema: &VectorSchema, stored: &[u8]) -> Result<Vec<f32>, ReadError> {
+    let vector = of_entry(schema, row::split_row(stored)?.encoded_item)?;
+    Ok(vector.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)).collect())
 }
 
 /// Decodes an index entry's vector into a list of numbers, at the index's 32-bit precision.

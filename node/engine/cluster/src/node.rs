@@ -127,6 +127,7 @@ impl Node {
             compaction_lock: Arc::default(),
             effects_memory: Arc::default(),
             disk_reads: DiskReads::default(),
+            vector_pools: stator_replica::VectorPools::new(deps.replica_settings.vector_codes_bytes_max),
             claims: Arc::default(),
             stream_archive: Arc::default(),
             measure_messages: Arc::default(),

@@ -104,6 +104,7 @@ pub(crate) fn report(client: &CatalogClient, host: &Host) -> Report {
         let items = counts.iter().find(|count| count.index == IndexNumber::ITEMS).copied().unwrap_or_default();
         let bytes = replica.applied(stator_partition::messages::stored_bytes).flatten().unwrap_or(items.bytes);
         let report = replica_report(*partition, replica.group(), (items.items, bytes))?;
+        let report = ReplicaReport { search_mode: replica.search_mode(), ..report };
         if !report.leads {
             return Some(report);
         }
@@ -138,6 +139,7 @@ fn replica_report(partition: PartitionId, group: &Group, (items, bytes): (u64, u
         bytes,
         lags_ms: Default::default(),
         is_catching_up: !status.leadership.leads && !group.has_caught_up(),
+        search_mode: None,
     })
 }
 

@@ -162,6 +162,10 @@ pub trait Rows: Send + Sync + 'static {
     /// Returns the approximate size on disk of the rows in `range`, in bytes. Unflushed rows are not counted.
     fn size(&self, family: Family, range: &KeyRange) -> u64;
 
+    /// Takes `bytes` from the block cache, for data that the caller derives from the rows and keeps in memory. A
+    /// negative number gives them back. Does nothing in a store without a cache.
+    fn charge_memory(&self, _bytes: i64) {}
+
     /// Returns whether free disk space has fallen below the reserve needed for flushes, compactions and deletes. May
     /// block, so do not call it on an async runtime thread.
     fn is_nearly_full(&self) -> bool {

@@ -36,6 +36,7 @@ mod stream_archive;
 #[cfg(test)]
 mod testing;
 mod transfer_gate;
+mod vector_codes;
 mod waiting_read;
 mod watchers;
 
@@ -62,6 +63,7 @@ pub use shared::ChangeFeedStatus;
 pub use stator_consensus::CACHE_LEASE_DURATION;
 pub use stream_archive::StreamArchive;
 pub use transfer_gate::{LeadershipTransferGate, LeadershipTransferGuard};
+pub use vector_codes::{SearchMode, VectorPools};
 pub use watchers::{Invalidation, WaitPolicy, Watcher};
 
 use stator_environment::DiskError;

@@ -39,6 +39,7 @@ stator_environment::metrics! {
         pub(crate) commands_deferred: Counter => "Times that a write to a large item was moved to the next batch",
         pub(crate) reads_from_disk: Counter => "Reads that needed at least one row from disk",
         pub(crate) leaders: Gauge => "Partitions that this node leads and serves",
+        pub(crate) vector_codes_bytes: Gauge => "Memory for the codes with which vector indexes search approximately",
         throttled: Family<ThrottledLabels, Counter> as "commands_throttled" =>
             "Commands refused because a table or index has no capacity left, by reason",
         /// The label sets in use in `throttled`, tracked separately because a metric family cannot list them.

@@ -23,6 +23,10 @@ pub(crate) async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<
         Command::InspectEntity(_) | Command::ListEntities(_) => Err(ReadError::Rows(Box::new(DiskError::NotInMemory))),
         // A page has up to 10,000 rows, which would delay the other requests of this thread.
         Command::ReadLog(_) => Err(ReadError::Rows(Box::new(DiskError::NotInMemory))),
+        // So would the megabytes of codes and rows that an approximate search compares.
+        Command::Search(_) if shared.vector_codes().is_complete() => {
+            Err(ReadError::Rows(Box::new(DiskError::NotInMemory)))
+        }
         _ => read_within(shared, request, MaxReadTier::Memory),
     };
     if reply.as_ref().is_err_and(is_not_in_memory) {
@@ -106,9 +110,10 @@ fn read_viewed(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> An
     let rows = ViewedRows(view.map_err(|error| ReadError::Rows(Box::new(error)))?);
     // Check that the replica is usable after taking the storage snapshot, not before. Removing the replica or
     // installing a Raft snapshot deletes the rows, and that may have happened just before.
-    match shared.unusable() {
-        Some(reason) => Ok(unavailable(reason)),
-        None => state.read(&request.command, &rows),
+    match (shared.unusable(), &*request.command) {
+        (Some(reason), _) => Ok(unavailable(reason)),
+        (None, Command::Search(search)) => state.search(search, &rows, &|scan| shared.vector_codes().candidates(scan)),
+        (None, command) => state.read(command, &rows),
     }
 }
 

@@ -23,6 +23,7 @@ use crate::{
     state_machine::PartitionStateMachine,
     stream_archive::{self, StreamArchive},
     transfer_gate::LeadershipTransferGate,
+    vector_codes::{self, SearchMode, VectorPools},
     watchers::{WaitPolicy, Watcher},
 };
 use parking_lot::Mutex;
@@ -68,6 +69,7 @@ pub struct ReplicaDeps {
     pub compaction_lock: Arc<tokio::sync::Mutex<()>>,
     pub effects_memory: Arc<EffectsMemory>,
     pub disk_reads: DiskReads,
+    pub vector_pools: VectorPools,
     pub claims: Arc<Claims>,
     /// Set once the service that archives stream records has started.
     pub stream_archive: Arc<OnceLock<Box<dyn StreamArchive>>>,
@@ -136,6 +138,7 @@ impl Replica {
         let (sender, mailbox) = mpsc::channel(deps.settings.mailbox_commands_max + TRANSACTION_END_SLOTS);
         let leader = Leader::new(shared.clone(), group.clone(), deps.rounds.clone(), leads, mailbox);
         deps.environment.tasks.spawn("leader", Box::pin(leader.run()));
+        vector_codes::start(deps, &shared);
         let leadership = group.leadership();
         let mailbox = Mutex::new(Some(sender));
         Ok(Replica {
@@ -351,6 +354,11 @@ impl Replica {
         self.shared.unusable().is_none().then(|| inspect(&self.shared.state.read()))
     }
 
+    /// Returns how this replica searches, or `None` if it does not belong to a vector index.
+    pub fn search_mode(&self) -> Option<SearchMode> {
+        self.applied(|state| self.shared.vector_codes().mode(state)).flatten()
+    }
+
     /// Returns whether any item of the partition may have expired, without reading rows.
     pub fn may_have_expired_items(&self, window: Window) -> bool {
         let no_expiry_before_s = self.shared.due.no_expiry_before_s.load(Ordering::Acquire);
@@ -406,6 +414,7 @@ impl Replica {
         drop(self.mailbox.lock().take());
         self.shared.feed_status.send_modify(|status| status.closed = true);
         self.group.close().await;
+        self.shared.vector_codes().clear();
         // The caller may delete the rows next.
         self.ingestion.wait(&self.shared.environment).await;
     }

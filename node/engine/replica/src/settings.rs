@@ -23,6 +23,8 @@ pub struct Settings {
     /// Memory limit in bytes for the evaluated but not yet applied writes (effects) of all leaders on the node. Above
     /// the limit, large writes are refused as `Overloaded`.
     pub effects_bytes_max: usize,
+    /// Memory limit in bytes for the codes of all vector indexes on the node. They take it from the block cache.
+    pub vector_codes_bytes_max: usize,
     /// A key range of a snapshot with at least this many bytes is ingested as files. Smaller ones are written as rows.
     pub ingest_bytes_min: usize,
     /// Whether strong reads may rely on the leader's lease. If `false`, they always confirm leadership with a quorum.
@@ -41,6 +43,7 @@ impl Default for Settings {
             read_threads_max: 8,
             cleanup_interval: Duration::from_secs(5),
             effects_bytes_max: 256 << 20,
+            vector_codes_bytes_max: 256 << 20,
             ingest_bytes_min: 4 << 20,
             lease_reads: true,
             throttling: Throttling::Count,

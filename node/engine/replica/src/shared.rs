@@ -18,6 +18,7 @@ use crate::{
     resize::Retirement,
     rows::{self, ViewedRows},
     settings::Settings,
+    vector_codes::ReplicaCodes,
     watchers::Watchers,
 };
 use bytes::Bytes;
@@ -121,6 +122,7 @@ struct ApplyResults {
     membership: Mutex<Bytes>,
     /// Notifications of applied log entries that the leader task has not processed yet.
     notices: Mutex<Vec<AppliedNotice>>,
+    vector_codes: ReplicaCodes,
 }
 
 /// The conditions under which the replica serves no requests.
@@ -193,6 +195,10 @@ impl Shared {
         &self.description
     }
 
+    pub fn vector_codes(&self) -> &ReplicaCodes {
+        &self.apply_results.vector_codes
+    }
+
     /// Loads the in-memory state from the stored rows, after a restart or a snapshot installation.
     pub fn reload(&self) -> Result<(), DiskError> {
         let is_partly_installed = self.rows.get(Family::State, &keys::installing_key(self.partition))?.is_some();
@@ -212,6 +218,7 @@ impl Shared {
         }
         self.due.no_expiry_before_s.store(0, Ordering::Release);
         self.due.messages.reset();
+        self.vector_codes().clear();
         self.retirement.follow(&state);
         self.publish_feed_status(&state);
         self.request_tokens.set(state.has_requests());
@@ -314,11 +321,15 @@ impl Shared {
         self.health.closed.store(!stator_mutants::is(stator_mutants::Mutant::ReadDroppedRows), Ordering::SeqCst);
     }
 
+    pub fn is_closed(&self) -> bool {
+        self.health.closed.load(Ordering::SeqCst)
+    }
+
     /// Returns the reason why the replica's state cannot be used now, or `None` if it is usable.
     pub fn unusable(&self) -> Option<&'static str> {
         if self.health.broken.load(Ordering::Acquire) {
             Some("the replica's disk has failed")
-        } else if self.health.closed.load(Ordering::SeqCst) {
+        } else if self.is_closed() {
             Some("the replica is closed")
         } else if self.is_installing() {
             Some("the replica is installing a snapshot")

@@ -88,6 +88,7 @@ impl PartitionStateMachine {
             self.shared.due.no_expiry_before_s.fetch_min(second, Ordering::AcqRel);
         }
         self.shared.due.messages.record(state.table(), &applied.writes, &*self.shared.environment.clock);
+        self.shared.vector_codes().apply(&applied.writes);
         rows::add_to(batch, applied.writes);
         Ok(Some(AppliedNotice { term, number, had_effect }))
     }

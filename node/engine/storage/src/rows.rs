@@ -257,6 +257,10 @@ impl Rows for RocksRows {
         self.database.write_delay()
     }
 
+    fn charge_memory(&self, bytes: i64) {
+        self.database.budget.charge(bytes);
+    }
+
     fn flush(&self) -> Result<(), DiskError> {
         self.database.flush()
     }

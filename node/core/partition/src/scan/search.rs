@@ -1,7 +1,8 @@
 //! Runs one page of a vector search over a range of key hashes in an index partition, or over one value of the index's
 //! hash key.
 //!
-//! An item is decoded only if its vector is near enough to enter the result.
+//! An exact search compares every row. An approximate one compares the rows whose codes say that they may be among the
+//! nearest. An item is decoded only if its vector is near enough to enter the result.
 
 use crate::scan::OwnedRange;
 use bytes::Bytes;
@@ -14,10 +15,20 @@ use stator_expression::Projection;
 use stator_item::{Bounds, IndexNumber, Token, key, row};
 use stator_rows::{
     Direction, FamilyKind, ReadError, ReadRows,
-    vector::{self, DistanceCalculator},
+    vector::{self, Candidate, Candidates, CodeScan, DistanceCalculator, ScanOrder},
     visit_until,
 };
-use std::{ops::ControlFlow, slice};
+use std::{collections::BTreeSet, ops::ControlFlow, slice};
+
+/// The candidates that an approximate search reads in the order of their distance, beyond four for each result.
+const NEAREST_CANDIDATES: usize = 400;
+/// The further candidates that one page reads in the order of their keys.
+const FURTHER_CANDIDATES_MAX: usize = 2_048;
+/// Each of those two steps reads at most this multiple of the bytes of an exact page.
+const STEP_BYTES_FACTOR: u64 = 4;
+
+/// Scans the replica's vector codes. Returns `None` if the search must be exact.
+pub type ScanCodes<'a> = &'a dyn Fn(&CodeScan<'_>) -> Option<Candidates>;
 
 /// Reads a page of a vector search. The outer error is a storage failure.
 pub fn search_page(
@@ -25,6 +36,7 @@ pub fn search_page(
     table: &TableDescription,
     owned: OwnedRange,
     rows: &dyn ReadRows,
+    scan_codes: ScanCodes<'_>,
 ) -> Result<Result<SearchResult, Refusal>, ReadError> {
     let schema = table.global_index_by_id(owned.table).and_then(|index| index.vector.as_ref());
     let Some(schema) = schema.filter(|schema| schema.dimensions == search.vector.len()) else {
@@ -43,7 +55,7 @@ pub fn search_page(
         vectors_bytes: 0,
         stopped: None,
     };
-    if bounds.1.as_ref().is_none_or(|end| bounds.0 < *end) {
+    if bounds.1.as_ref().is_none_or(|end| bounds.0 < *end) && !scan.read_candidates(&bounds, rows, scan_codes)? {
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
             scan.visit_row(row_key, stored)
         })?;
@@ -78,16 +90,72 @@ struct VectorScan<'s> {
 }
 
 impl VectorScan<'_> {
-    fn visit_row(&mut self, row_key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, ReadError> {
+    /// Runs an approximate page. Returns `false` if the page must be exact.
+    fn read_candidates(
+        &mut self,
+        bounds: &Bounds,
+        rows: &dyn ReadRows,
+        scan: ScanCodes<'_>,
+    ) -> Result<bool, ReadError> {
+        let search = self.search;
+        // The row decides if its attributes cannot be decoded.
+        let may_pass = |attributes: &[u8]| matches_filter(search, attributes).unwrap_or(true);
+        let filter = search.filter.as_ref().map(|_| &may_pass as &dyn Fn(&[u8]) -> bool);
+        let candidates = |order, count_max, distance_max| {
+            scan(&CodeScan { vector: &search.vector, bounds, distance_max, filter, order, count_max })
+        };
+        let count_max = NEAREST_CANDIDATES.saturating_add(search.nearest_max.min(FURTHER_CANDIDATES_MAX) * 4);
+        let step_bytes = search.bytes_max.saturating_mul(STEP_BYTES_FACTOR);
+        let Some(nearest) = candidates(ScanOrder::Distance, count_max, self.distance_max()) else { return Ok(false) };
+        let mut unread = nearest.found.iter().peekable();
+        while let Some(candidate) =
+            unread.next_if(|next| self.is_near(next.distance_min) && self.read_bytes < step_bytes)
+        {
+            self.read_candidate(candidate, rows)?;
+        }
+        if unread.peek().map_or(nearest.found.len() < count_max, |next| !self.is_near(next.distance_min)) {
+            self.stopped = nearest.stopped;
+            return Ok(true);
+        }
+        // The codes cannot tell the remaining candidates apart. In key order, the next page can go on with them.
+        let read = &nearest.found[..nearest.found.len() - unread.len()];
+        let read: BTreeSet<&Vec<u8>> = read.iter().map(|candidate| &candidate.row_key).collect();
+        let Some(further) = candidates(ScanOrder::Key, FURTHER_CANDIDATES_MAX, self.distance_max()) else {
+            return Ok(false);
+        };
+        self.read_bytes = 0;
+        for candidate in further.found.iter().filter(|candidate| !read.contains(&candidate.row_key)) {
+            if self.is_near(candidate.distance_min) {
+                self.read_candidate(candidate, rows)?;
+            }
+            if self.read_bytes >= step_bytes {
+                self.stopped = Some(Bytes::copy_from_slice(&candidate.row_key));
+                return Ok(true);
+            }
+        }
+        self.stopped = further.stopped;
+        Ok(true)
+    }
+
+    fn read_candidate(&mut self, candidate: &Candidate, rows: &dyn ReadRows) -> Result<(), ReadError> {
+        rows.get(&candidate.row_key)?.map_or(Ok(()), |stored| self.compare(&candidate.row_key, &stored))
+    }
+
+    fn compare(&mut self, row_key: &[u8], stored: &[u8]) -> Result<(), ReadError> {
         let entry = row::split_row(stored)?.encoded_item;
         let vector = vector::of_entry(self.schema, entry)?;
         self.read_bytes += stored.len() as u64;
         self.vectors_bytes += vector.len() as u64;
         let distance = self.calculator.distance(vector);
-        if self.is_near(distance) && self.matches_filter(entry)? {
+        if self.is_near(distance) && matches_filter(self.search, entry)? {
             let (row_key, item) = (Bytes::copy_from_slice(row_key), Bytes::copy_from_slice(entry));
             self.nearest.add(Neighbour { distance, row_key, item });
         }
+        Ok(())
+    }
+
+    fn visit_row(&mut self, row_key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, ReadError> {
+        self.compare(row_key, stored)?;
         if self.read_bytes < self.search.bytes_max {
             return Ok(ControlFlow::Continue(()));
         }
@@ -95,16 +163,12 @@ impl VectorScan<'_> {
         Ok(ControlFlow::Break(()))
     }
 
-    fn is_near(&self, distance: f64) -> bool {
-        let limits = [self.search.distance_max, self.nearest.distance_max()];
-        limits.into_iter().flatten().all(|distance_max| distance <= distance_max)
+    fn distance_max(&self) -> Option<f64> {
+        [self.search.distance_max, self.nearest.distance_max()].into_iter().flatten().reduce(f64::min)
     }
 
-    fn matches_filter(&self, encoded: &[u8]) -> Result<bool, ReadError> {
-        match &self.search.filter {
-            Some(filter) => Ok(filter.evaluate(&row::decode_item_shallow(encoded)?)),
-            None => Ok(true),
-        }
+    fn is_near(&self, distance: f64) -> bool {
+        self.distance_max().is_none_or(|distance_max| distance <= distance_max)
     }
 
     fn into_result(self) -> Result<SearchResult, ReadError> {
@@ -122,6 +186,13 @@ impl VectorScan<'_> {
             }
         }
         Ok(result)
+    }
+}
+
+fn matches_filter(search: &Search, encoded: &[u8]) -> Result<bool, ReadError> {
+    match &search.filter {
+        Some(filter) => Ok(filter.evaluate(&row::decode_item_shallow(encoded)?)),
+        None => Ok(true),
     }
 }
 

@@ -164,6 +164,8 @@ pub struct ReplicaReport {
     /// Whether this is a follower that has not applied the entries which were committed two seconds before its last
     /// contact with the leader, or that has had no contact yet.
     pub is_catching_up: bool,
+    /// How the replica searches, if it belongs to a vector index.
+    pub search_mode: Option<stator_replica::SearchMode>,
 }
 
 pub(crate) fn encode(value: &impl Record) -> bytes::Bytes {

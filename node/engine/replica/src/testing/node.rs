@@ -201,6 +201,7 @@ impl Node {
             compaction_lock: Arc::default(),
             effects_memory: Arc::default(),
             disk_reads: crate::DiskReads::default(),
+            vector_pools: crate::VectorPools::new(setup.replicas.vector_codes_bytes_max),
             claims: Arc::default(),
             stream_archive: Arc::default(),
             measure_messages: Arc::default(),

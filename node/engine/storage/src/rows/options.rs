@@ -2,6 +2,7 @@
 
 use super::layout::Layout;
 use crate::settings::Settings;
+use parking_lot::Mutex;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, Env, LogLevel, Options, WriteBufferManager};
 use stator_environment::Family;
 
@@ -31,6 +32,8 @@ const STALL_LIMITS: &str = "max_write_buffer_number=1000;level0_slowdown_writes_
 pub(crate) struct Budget {
     pub cache: Cache,
     pub write_buffers: WriteBufferManager,
+    /// The cache's capacity in bytes, less the memory that was charged to it.
+    capacity: Mutex<i64>,
 }
 
 impl Budget {
@@ -43,7 +46,14 @@ impl Budget {
         // budget.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(write_buffer_bytes, false, cache.clone());
-        Budget { cache, write_buffers }
+        Budget { cache, write_buffers, capacity: Mutex::new(i64::try_from(settings.cache_bytes()).unwrap_or(i64::MAX)) }
+    }
+
+    /// The cache evicts the excess during its next inserts.
+    pub fn charge(&self, bytes: i64) {
+        let mut capacity = self.capacity.lock();
+        *capacity -= bytes;
+        self.cache.clone().set_capacity(usize::try_from(*capacity).unwrap_or(0));
     }
 }
 

@@ -1,0 +1,379 @@
+//! Keeps the vector codes of an index replica in memory, for approximate search. See `docs/design/indexes.md`.
+//!
+//! Codes are never stored or replicated. A task builds them from the rows, and applied entries update them from the
+//! start of that build. So the build skips a row that already has a code, which is at least as new as its own.
+
+use crate::{
+    Metrics,
+    replica::ReplicaDeps,
+    rows::ViewedRows,
+    shared::{Progress, Shared},
+};
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use stator_catalog::VectorSchema;
+use stator_environment::{FairPool, Holder, Priority, Rows, Share};
+use stator_item::{Bounds, IndexNumber, key};
+use stator_partition::PartitionState;
+use stator_rows::{
+    Direction, FamilyKind, ReadError, RowChange, RowWrites,
+    vector::{self, APPROXIMATE_VECTORS_MIN, Candidates, CodeScan, Quantizer, VectorCodes},
+    visit_until,
+};
+use std::{
+    ops::ControlFlow,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// The shortest time between two checks of a replica whose rows change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The wait after a build has failed, or has found no memory.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The rows that a build reads at once.
+const PAGE_BYTES: usize = 1 << 20;
+/// The center is the median of the first rows, whose order is that of their hashes.
+const SAMPLE_ROWS_MAX: usize = 256;
+/// The codes are built again if the vectors are this many times farther from their center than from a new one.
+const SPREAD_RATIO_MAX: f64 = 1.25;
+/// The unit in which codes reserve memory.
+const SHARE_BYTES: usize = 64 << 10;
+
+/// How a replica of a vector index searches. The order is that of how much attention each needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum SearchMode {
+    /// Exactly, because the partition has few vectors.
+    Small,
+    Approximate,
+    /// Exactly, until the codes are built.
+    Building,
+    /// Exactly, because the codes do not fit in the index's share of the memory.
+    NoMemory,
+}
+
+impl SearchMode {
+    /// Returns the text for the status.
+    pub fn name(self) -> &'static str {
+        match self {
+            SearchMode::Small => "exact (few vectors)",
+            SearchMode::Approximate => "approximate",
+            SearchMode::Building => "exact (building codes)",
+            SearchMode::NoMemory => "exact (not enough memory)",
+        }
+    }
+}
+
+/// The memory and the thread that the vector indexes of a node share.
+#[derive(Clone)]
+pub struct VectorPools {
+    memory: FairPool,
+    builders: FairPool,
+}
+
+impl VectorPools {
+    /// One index gets at most half of `memory_bytes`.
+    pub fn new(memory_bytes: usize) -> VectorPools {
+        VectorPools { memory: FairPool::new(memory_bytes / SHARE_BYTES), builders: FairPool::taking_turns(1) }
+    }
+}
+
+/// The codes of one replica, if it has any.
+#[derive(Default)]
+pub(crate) struct ReplicaCodes {
+    held: RwLock<Option<Box<HeldCodes>>>,
+    is_complete: AtomicBool,
+    lacks_memory: AtomicBool,
+    /// The memory for each vector when codes last did not fit, so that the next build need not find that out again.
+    vector_bytes: AtomicUsize,
+}
+
+struct HeldCodes {
+    codes: VectorCodes,
+    memory: Memory,
+    bounds: Bounds,
+    /// The rows that were written since the center was last checked.
+    changes: usize,
+}
+
+/// Memory that codes have taken from the block cache.
+struct Memory {
+    pool: FairPool,
+    holder: Holder,
+    shares: Vec<Share>,
+    rows: Arc<dyn Rows>,
+    metrics: Arc<Metrics>,
+}
+
+impl Memory {
+    /// Returns `false`, and changes nothing, if the pool has no room for `bytes`.
+    fn resize(&mut self, bytes: usize) -> bool {
+        let (before, count) = (self.shares.len(), bytes.div_ceil(SHARE_BYTES));
+        self.shares.extend((before..count).map_while(|_| self.pool.try_take(self.holder, 1)));
+        let fits = self.shares.len() >= count;
+        self.shares.truncate(if fits { count } else { before });
+        let change = (self.shares.len() as i64 - before as i64) * SHARE_BYTES as i64;
+        if change != 0 {
+            self.rows.charge_memory(change);
+            self.metrics.vector_codes_bytes.inc_by(change);
+        }
+        fits
+    }
+
+    fn bytes(&self) -> usize {
+        self.shares.len() * SHARE_BYTES
+    }
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl ReplicaCodes {
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::Acquire)
+    }
+
+    /// Returns `None` if the search must be exact.
+    pub fn candidates(&self, scan: &CodeScan<'_>) -> Option<Candidates> {
+        self.held.read().as_ref().filter(|_| self.is_complete())?.codes.candidates(scan)
+    }
+
+    /// Returns `None` unless the partition belongs to a vector index.
+    pub fn mode(&self, state: &PartitionState) -> Option<SearchMode> {
+        schema(state).map(|_| match () {
+            () if vector_count(state) < APPROXIMATE_VECTORS_MIN => SearchMode::Small,
+            () if self.is_complete() => SearchMode::Approximate,
+            () if self.lacks_memory.load(Ordering::Relaxed) => SearchMode::NoMemory,
+            () => SearchMode::Building,
+        })
+    }
+
+    pub fn clear(&self) {
+        self.update(|_| false);
+    }
+
+    /// Updates the codes for an entry's writes. The caller holds the state lock until it has written the rows.
+    pub fn apply(&self, writes: &RowWrites) {
+        self.update(|held| {
+            let (start, end) = &held.bounds;
+            let is_vector = |key: &[u8]| key >= &start[..] && end.as_deref().is_none_or(|end| key < end);
+            for change in &writes.changes {
+                match change {
+                    RowChange::Put { family: FamilyKind::Items, key, value } if is_vector(key) => {
+                        held.changes += 1;
+                        if held.codes.put(key, value).is_err() {
+                            return false;
+                        }
+                    }
+                    RowChange::Delete { family: FamilyKind::Items, key } => {
+                        held.changes += 1;
+                        held.codes.delete(key);
+                    }
+                    RowChange::DeleteRange { family: FamilyKind::Items, .. } => return false,
+                    _ => {}
+                }
+            }
+            true
+        });
+    }
+
+    /// Changes the codes, and drops them if `change` returns `false` or they no longer fit. Returns whether they exist.
+    fn update(&self, change: impl FnOnce(&mut HeldCodes) -> bool) -> bool {
+        let mut slot = self.held.write();
+        let Some(held) = slot.as_mut() else { return false };
+        if change(held) {
+            let bytes = held.codes.bytes();
+            if bytes <= held.memory.bytes() || held.memory.resize(bytes) {
+                return true;
+            }
+            self.vector_bytes.store(bytes.div_ceil(held.codes.count().max(1)), Ordering::Relaxed);
+            self.lacks_memory.store(true, Ordering::Relaxed);
+        }
+        self.is_complete.store(false, Ordering::Release);
+        *slot = None;
+        false
+    }
+}
+
+fn schema(state: &PartitionState) -> Option<&VectorSchema> {
+    let is_serving = !state.is_closed() && !stator_partition::resize::phase(state).is_retired();
+    state.global_index().filter(|_| is_serving)?.vector.as_ref()
+}
+
+fn vector_count(state: &PartitionState) -> usize {
+    let count = state.counts().into_iter().find(|count| count.index == IndexNumber::ITEMS);
+    count.map_or(0, |count| usize::try_from(count.items).unwrap_or(usize::MAX))
+}
+
+/// Starts the task that builds a replica's codes. It ends as soon as it finds that the replica needs none.
+pub(crate) fn start(deps: &ReplicaDeps, shared: &Arc<Shared>) {
+    let task = maintain(Arc::downgrade(shared), deps.vector_pools.clone(), shared.progress.subscribe());
+    deps.environment.tasks.spawn("vector codes", Box::pin(task));
+}
+
+async fn maintain(replica: Weak<Shared>, pools: VectorPools, mut progress: watch::Receiver<Progress>) {
+    while let Some(shared) = replica.upgrade().filter(|shared| !shared.is_closed()) {
+        progress.mark_unchanged();
+        let (is_described, mode) = {
+            let state = shared.state.read();
+            (state.description().is_some(), shared.vector_codes().mode(&state))
+        };
+        let (environment, builder) = (shared.environment.clone(), Builder { shared, pools: &pools });
+        let is_done = match mode {
+            None if is_described => return builder.shared.vector_codes().clear(),
+            None => true,
+            Some(SearchMode::Small) => {
+                builder.shared.vector_codes().clear();
+                true
+            }
+            Some(mode) => Box::pin(builder.run(mode)).await.is_some(),
+        };
+        drop(builder);
+        environment.sleep(if is_done { CHECK_INTERVAL } else { RETRY_INTERVAL }).await;
+        if is_done && progress.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+struct Builder<'a> {
+    shared: Arc<Shared>,
+    pools: &'a VectorPools,
+}
+
+impl Builder<'_> {
+    /// Builds the codes, unless they exist and their center still suits the vectors. Returns `None` if that must be
+    /// tried again.
+    async fn run(&self, mode: SearchMode) -> Option<()> {
+        let (shared, own) = (&self.shared, self.shared.vector_codes());
+        let mut needs_check = false;
+        let exists = own.update(|held| {
+            needs_check = held.changes > held.codes.count() / 2;
+            if needs_check {
+                held.changes = 0;
+            }
+            held.memory.resize(held.codes.bytes());
+            own.is_complete()
+        });
+        if exists && !needs_check {
+            return Some(());
+        }
+        let (schema, bounds, count) = {
+            let state = shared.state.read();
+            (schema(&state)?.clone(), state.span().bounds(state.table(), IndexNumber::ITEMS), vector_count(&state))
+        };
+        let (sample, key_bytes) = self.sample(&schema, &bounds).await?;
+        let (function, dimensions, replica) = (schema.distance, schema.dimensions, shared.clone());
+        let train = move || {
+            let quantizer = Quantizer::new(function, dimensions, &sample);
+            let spread_max = SPREAD_RATIO_MAX * quantizer.spread(&sample);
+            let held = replica.vector_codes().held.read();
+            held.as_ref().is_none_or(|held| held.codes.quantizer().spread(&sample) > spread_max).then_some(quantizer)
+        };
+        let Some(quantizer) = self.in_turn(train).await? else { return Some(()) };
+        own.clear();
+        let (rows, metrics, pool) = (shared.rows.clone(), shared.metrics.clone(), self.pools.memory.clone());
+        let mut memory = Memory { pool, holder: self.holder(), shares: Vec::new(), rows, metrics };
+        let vector_bytes =
+            VectorCodes::vector_bytes(dimensions, key_bytes).max(own.vector_bytes.load(Ordering::Relaxed));
+        // Ask for room to grow, so that codes which barely fit are not built and dropped again and again.
+        let fits = memory.resize(count.saturating_add(count / 8).saturating_mul(vector_bytes));
+        own.lacks_memory.store(!fits, Ordering::Relaxed);
+        if !fits {
+            if mode != SearchMode::NoMemory {
+                tracing::warn!(
+                    partition = %shared.partition,
+                    "the codes of a vector index do not fit in memory, so its searches are slow; raise --memory"
+                );
+            }
+            return None;
+        }
+        {
+            // No entry is between its update of the codes and its write of the rows.
+            let _state = shared.state.read();
+            let codes = VectorCodes::new(schema, quantizer);
+            *own.held.write() = Some(Box::new(HeldCodes { codes, memory, bounds: bounds.clone(), changes: 0 }));
+        }
+        let is_filled = self.fill(bounds).await.is_some();
+        let is_built = own.update(|_| {
+            own.is_complete.store(is_filled, Ordering::Release);
+            is_filled
+        });
+        is_built.then(|| tracing::debug!(partition = %shared.partition, count, "built the codes of a vector index"))
+    }
+
+    /// Returns the first vectors, and the average size of their row keys.
+    async fn sample(&self, schema: &VectorSchema, bounds: &Bounds) -> Option<(Vec<Vec<f32>>, usize)> {
+        let (schema, bounds) = (schema.clone(), bounds.clone());
+        self.read(move |_, rows| {
+            let (mut sample, mut key_bytes) = (Vec::new(), 0);
+            visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
+                sample.push(vector::of_row(&schema, stored)?);
+                key_bytes += row_key.len();
+                Ok(if sample.len() < SAMPLE_ROWS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            })?;
+            let key_bytes = key_bytes.div_ceil(sample.len().max(1));
+            Ok((sample, key_bytes))
+        })
+        .await
+    }
+
+    /// Adds the codes of all rows. Returns `None` if the codes were dropped meanwhile, or a row cannot be read.
+    async fn fill(&self, (start, end): Bounds) -> Option<()> {
+        let mut next = Some(start);
+        while let Some(start) = next {
+            self.shared.environment.throttle(PAGE_BYTES, Priority::Normal).await;
+            let bounds = (start, end.clone());
+            next = self.read(move |codes, rows| fill_page(codes, rows, &bounds)).await?;
+            self.shared.vector_codes().update(|_| true).then_some(())?;
+        }
+        Some(())
+    }
+
+    /// Reads the replica's current rows. Returns `None` if they are not usable.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&ReplicaCodes, &ViewedRows) -> Result<T, ReadError> + Send + 'static,
+    ) -> Option<T> {
+        let shared = self.shared.clone();
+        let read_view = move || {
+            let view = shared.rows.view().map_err(|error| ReadError::Rows(Box::new(error)));
+            // The view may be from after a snapshot installation or a removal has deleted the rows.
+            shared.unusable().is_none().then_some(())?;
+            let result = view.and_then(|view| read(shared.vector_codes(), &ViewedRows(view)));
+            result.inspect_err(|error| shared.fail(error)).ok()
+        };
+        self.in_turn(read_view).await?
+    }
+
+    async fn in_turn<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        self.pools.builders.run(&self.shared.environment, (self.holder(), RETRY_INTERVAL), job).await
+    }
+
+    fn holder(&self) -> Holder {
+        Holder::of(&self.shared.description().table)
+    }
+}
+
+/// Adds the codes of the first rows in `bounds`. Returns the start of the next page, if there is one.
+fn fill_page(own: &ReplicaCodes, rows: &ViewedRows, bounds: &Bounds) -> Result<Option<Vec<u8>>, ReadError> {
+    let (mut bytes, mut next) = (0, None);
+    visit_until(rows, FamilyKind::Items, bounds, Direction::Forward, |row_key, stored| {
+        if let Some(held) = own.held.write().as_mut().filter(|held| !held.codes.contains(row_key)) {
+            held.codes.put(row_key, stored)?;
+        }
+        bytes += row_key.len() + stored.len();
+        next = (bytes >= PAGE_BYTES).then(|| key::successor(row_key));
+        Ok(if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(next)
+}
+
+#[cfg(test)]
+mod tests;
