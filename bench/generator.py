@@ -53,7 +53,8 @@ def in_background(run, stator, workload, items, *, endpoints, rate, seconds, ite
 
 def _command(run, endpoints, workloads, items, options, item_bytes):
     command = [run.binary, "bench", "--keep", "--workloads", ",".join(workloads), *options]
-    command += ["--items", str(items), "--item-bytes", str(item_bytes), "--connections", str(CONNECTIONS)]
+    command += ["--items", str(items), "--item-bytes", str(item_bytes)]
+    command += [] if "--connections" in options else ["--connections", str(CONNECTIONS)]
     # Both databases get the same number of connections on every node.
     return [*command, "--no-discovery", "--endpoints", _joined(endpoints)]
 

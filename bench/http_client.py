@@ -12,13 +12,15 @@ REPLY_SECONDS_MAX = 60
 
 
 class Connection:
-    """An asynchronous context manager for a connection to a local port, with one request in flight."""
+    """An asynchronous context manager for a connection to a local port. Each concurrent request opens another."""
 
     def __init__(self, port):
         self.url = f"http://127.0.0.1:{port}"
         # Only some of the servers would compress their replies, and pay for it.
         self._session = aiohttp.ClientSession(
-            timeout=aiohttp.ClientTimeout(REPLY_SECONDS_MAX), skip_auto_headers=["Accept-Encoding", "Content-Type"]
+            connector=aiohttp.TCPConnector(limit=0),
+            timeout=aiohttp.ClientTimeout(REPLY_SECONDS_MAX),
+            skip_auto_headers=["Accept-Encoding", "Content-Type"],
         )
 
     async def __aenter__(self):

@@ -4,7 +4,18 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from . import apis, cache, large_tables, messages, small_tables, timers, workflows
-from .targets import abusive_resources, archives, blocked_flushes, indexes, scale_out, schedules, streams
+from .targets import (
+    abusive_resources,
+    archives,
+    blocked_flushes,
+    everyday_writes,
+    failover,
+    indexes,
+    scale_out,
+    schedules,
+    streams,
+    vectors,
+)
 
 
 @dataclass
@@ -49,6 +60,12 @@ TARGETS = {
     "item-cost": Section(small_tables.item_cost, 2.1, 2.1),
     "abusive-resources": Section(abusive_resources.abusive_resources, 15, 0),
     "schedule-cost": Section(schedules.schedule_cost, 5, 5),
+    "failover": Section(failover.failover, 3, 2),
+    "lone-put": Section(everyday_writes.lone_put, 0.6, 0.3),
+    "full-table": Section(everyday_writes.full_table, 6.5, 6.5),
+    "update-bytes": Section(everyday_writes.update_bytes, 0.1, 0.1),
+    "vector-search": Section(vectors.vector_search, 1.5, 1),
+    "large-vector-search": Section(vectors.large_vector_search, 12, 0),
 }
 SECTIONS = DEFAULT | TARGETS
 GROUPS = {"targets": [*TARGETS], "none": []}

@@ -22,7 +22,7 @@ from .measuring import cpu_seconds
 from .run import BenchError, data_folder, output_of, version_of
 
 ACTIONS = ["CreateTable", "DescribeTable", "DeleteTable"]
-ACTIONS += ["GetItem", "PutItem", "UpdateItem", "BatchGetItem", "BatchWriteItem", "Query", "Scan"]
+ACTIONS += ["GetItem", "PutItem", "UpdateItem", "BatchGetItem", "BatchWriteItem", "Query", "Scan", "SearchVectors"]
 POLICY = [
     allow([f"dynamodb:{action}" for action in ACTIONS], "arn:aws:dynamodb:*:*:table/*"),
     allow(["dax:GetItem", "dax:Define*"]),
@@ -93,7 +93,7 @@ class Stator(Server):
 
     def _create_user(self):
         try:
-            user = create_user(self.cluster, *POLICY)
+            user = self.user = create_user(self.cluster, *POLICY)
         except ClientError:
             # A baseline from before IAM has only keys without a policy. The report says so.
             if self.name != "baseline":
@@ -117,11 +117,12 @@ class Stator(Server):
         return self.wait_until(counts, "the leaders", 20)
 
     def metric(self, name):
-        """Returns the sum of a metric without labels over all nodes. Fails if a node does not have it."""
-        found = [re.search(rf"^{name} (\S+)", node.metrics(), re.MULTILINE) for node in self.cluster.nodes]
+        """Returns the sum of a metric over all labels and nodes. Fails if a node does not have it."""
+        pattern = re.compile(rf"^{name}(?:{{.*}})? (\S+)", re.MULTILINE)
+        found = [pattern.findall(node.metrics()) for node in self.cluster.nodes]
         if not all(found):
             raise BenchError(f"{self.name} has no metric {name}. Measure a build that has it.")
-        return sum(float(match[1]) for match in found)
+        return sum(float(value) for values in found for value in values)
 
     def memory_mib(self):
         """Returns a single node's resident memory without the binary, RocksDB's block cache and its write buffers."""

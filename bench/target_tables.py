@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from .tables import NAMES, markdown_table, ratio_cell, values, with_scale
 
-BUILDS = ("stator", "baseline")
 TIMES, RATE, COUNT = "{:.2f} ×", "{:,.0f}/s", "{:,.0f}"
 ABUSES = [
     "unread-queue",
@@ -20,7 +19,10 @@ ABUSES = [
 
 @dataclass
 class Row:
-    """With `has_ratio`, the row also has Stator's value divided by the baseline's, or by its own metric `divisor`."""
+    """With `has_ratio`, the row also has Stator's value divided by the baseline's, or by its own metric `divisor`.
+
+    With `peer`, that database takes the baseline's place.
+    """
 
     label: str
     workload: str
@@ -30,6 +32,7 @@ class Row:
     has_ratio: bool = False
     divisor: str = ""
     summary: Callable = statistics.median
+    peer: str = "baseline"
 
 
 def stream_rows(workload, label):
@@ -56,6 +59,20 @@ def abuse_rows(workload):
         Row(f"{label}: quiet p99", workload, "quiet_p99_ms", "{:,.1f} ms"),
         Row(f"{label}: abused p99", workload, "abused_p99_ms", "{:,.1f} ms", "at most 2 × quiet", **ratio),
         Row(f"{label}: errors of the other resource", workload, "errors", COUNT, "0", summary=sum),
+    ]
+
+
+def peer_rows(label, workload, metric, unit, peer, target=""):
+    return [
+        Row(label, workload, metric, unit, has_ratio=True),
+        Row(f"The same against {NAMES[peer]}", workload, metric, unit, target, has_ratio=True, peer=peer),
+    ]
+
+
+def search_rows(target=""):
+    return [
+        *peer_rows("CPU time of a search", "search", "cpu_us", "{:,.0f} µs", "faiss", target),
+        Row("Recall, beside that of FAISS", "search", "recall", "{:.3f}", "at least 0.95", peer="faiss"),
     ]
 
 
@@ -125,11 +142,38 @@ SECTION_ROWS = {
         "One-time schedules that send to a queue",
         [Row("CPU time of a run", "one-time", "cpu_us", "{:,.0f} µs", "ratio at most 0.5 ×", has_ratio=True)],
     ),
+    "failover": (
+        "Time without writes, three nodes",
+        [
+            *peer_rows("The leader is killed", "killed", "outage_ms", "{:,.0f} ms", "etcd", "ratio at most 0.75 ×"),
+            *peer_rows("The leader is frozen", "frozen", "outage_ms", "{:,.0f} ms", "etcd", "under a second"),
+        ],
+    ),
+    "lone-put": (
+        "One client, three nodes",
+        peer_rows("p50 of a put", "put", "p50_ms", "{:.2f} ms", "etcd", "ratio at most 0.85 ×"),
+    ),
+    "full-table": (
+        "A table with a stream, two indexes and point-in-time recovery",
+        [
+            Row("Puts", "put-reindexed", "per_second", RATE, "ratio at least 1.4 ×", has_ratio=True),
+            Row("CPU time of a put", "put-reindexed", "cpu_us", "{:,.0f} µs", has_ratio=True),
+        ],
+    ),
+    "update-bytes": (
+        "A small update of an item of 20 KB",
+        [
+            Row("Bytes between nodes", "update", "plain_bytes", COUNT),
+            Row("With a stream / without", "update", "stream_per_plain", TIMES, "at most 1.1 ×"),
+        ],
+    ),
+    "vector-search": ("100,000 vectors of 256 dimensions", search_rows("ratio at most 5 ×")),
+    "large-vector-search": ("A million vectors of 256 dimensions", search_rows()),
 }
 
 
 def _cells(section, row):
-    own, baseline = (values(section, build, row.workload, row.metric) for build in BUILDS)
+    own, baseline = (values(section, build, row.workload, row.metric) for build in ("stator", row.peer))
     summaries = [row.unit.format(row.summary(numbers)) if numbers else "" for numbers in (own, baseline)]
     divisors = values(section, "stator", row.workload, row.divisor) if row.divisor else baseline
     return [row.label, row.target, *summaries, ratio_cell(own, divisors) if row.has_ratio else ""]
@@ -146,5 +190,5 @@ def render(results):
                 for sample in section["samples"]
                 if sample.get("warning")
             ]
-    header = ["Measurement", "Target", "Stator", "Baseline", "Ratio"]
+    header = ["Measurement", "Target", "Stator", "Baseline or peer", "Ratio"]
     return ["## Targets", markdown_table(header, ["---", "---", "--:", "--:", "---"], rows), *warnings] if rows else []

@@ -45,7 +45,13 @@ fn step(api: Api, table: Table, items: u64, number: u64) -> Option<Call> {
         (Api::Etcd, _) => (number < items).then_some(Call::Put { table, key: number }),
         (
             Api::Dynamo,
-            Table::Items | Table::Second | Table::Third | Table::Indexed | Table::Vectors | Table::Streamed,
+            Table::Items
+            | Table::Second
+            | Table::Third
+            | Table::Indexed
+            | Table::Reindexed
+            | Table::Vectors
+            | Table::Streamed,
         ) => {
             let first = number * BATCH_ITEMS;
             (first < items).then(|| Call::BatchWrite { table, first, count: BATCH_ITEMS.min(items - first) })

@@ -18,8 +18,8 @@ const ANY_LENGTH: RangeInclusive<usize> = 0..=usize::MAX;
 const ITEM_OVERHEAD_BYTES: usize = 2 + 16 + 1;
 /// Size of the attribute name `sk` plus the sort key value.
 const SORT_KEY_BYTES: usize = 2 + 12;
-/// Hash key attributes of the global indexes. Their values stay the same when an item is overwritten.
-pub const INDEX_KEYS: [&str; 5] = ["g1", "g2", "g3", "g4", "g5"];
+/// Hash key attributes of the global indexes.
+const INDEX_KEYS: [&str; 5] = ["g1", "g2", "g3", "g4", "g5"];
 /// Size of the name and value of one index key attribute.
 const INDEX_KEY_BYTES: usize = 2 + 9;
 /// Number of vector dimensions in the `search` workload. Such an item is about 1 KB, regardless of `--item-bytes`.
@@ -103,6 +103,7 @@ pub struct TableNames {
     third: String,
     collections: String,
     indexed: String,
+    reindexed: String,
     vectors: String,
     streamed: String,
 }
@@ -116,6 +117,7 @@ impl TableNames {
             third: name("third"),
             collections: name("collections"),
             indexed: name("indexed"),
+            reindexed: name("reindexed"),
             vectors: name("vectors"),
             streamed: name("streamed"),
         }
@@ -128,6 +130,7 @@ impl TableNames {
             Table::Third => &self.third,
             Table::Collections => &self.collections,
             Table::Indexed => &self.indexed,
+            Table::Reindexed => &self.reindexed,
             Table::Vectors => &self.vectors,
             Table::Streamed => &self.streamed,
         }
@@ -282,17 +285,15 @@ impl DynamoRequests {
 
     /// Appends an item of exactly `item_bytes` (as DynamoDB computes sizes) to `out`. Vector items have a fixed size.
     fn item(&mut self, table: Table, key: u64, sort: Option<u64>, out: &mut String) {
-        let indexed = if table == Table::Indexed { INDEX_KEYS.len() * INDEX_KEY_BYTES } else { 0 };
+        let indexed = index_keys(table).len() * INDEX_KEY_BYTES;
         let overhead = ITEM_OVERHEAD_BYTES + sort.map_or(0, |_| SORT_KEY_BYTES) + indexed;
         push(out, format_args!(r#"{{"pk":{{"S":"user{key:012}"}},"#));
         if let Some(sort) = sort {
             push(out, format_args!(r#""sk":{{"S":"{sort:012}"}},"#));
         }
-        if table == Table::Indexed {
-            for (name, spread) in INDEX_KEYS.iter().zip([1, 7, 11, 13, 17]) {
-                let group = key.wrapping_mul(spread) % 1_000;
-                push(out, format_args!(r#""{name}":{{"S":"group{group:04}"}},"#));
-            }
+        for (name, spread) in index_keys(table).iter().zip([1, 7, 11, 13, 17]) {
+            let seed = if table == Table::Reindexed { self.random.random_range(0..1_000) } else { key };
+            push(out, format_args!(r#""{name}":{{"S":"group{:04}"}},"#, seed.wrapping_mul(spread) % 1_000));
         }
         if table == Table::Vectors {
             out.push_str(r#""v":{"L":"#);
@@ -301,6 +302,15 @@ impl DynamoRequests {
         }
         let payload = self.payloads.random_slice(self.item_bytes.saturating_sub(overhead), &mut self.random);
         push(out, format_args!(r#""v":{{"S":"{payload}"}}}}"#));
+    }
+}
+
+/// Returns the hash key attributes of a table's global indexes.
+pub fn index_keys(table: Table) -> &'static [&'static str] {
+    match table {
+        Table::Indexed => &INDEX_KEYS,
+        Table::Reindexed => &INDEX_KEYS[..2],
+        _ => &[],
     }
 }
 

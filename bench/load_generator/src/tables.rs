@@ -4,7 +4,7 @@ use super::{
     connection::Reply,
     etcd::EtcdRequests,
     peer::{Api, Peer},
-    request::{DIMENSIONS, INDEX_KEYS},
+    request::{DIMENSIONS, index_keys},
     signed::SignedRequests,
     worker::now_ms,
     workload::Table,
@@ -27,12 +27,10 @@ pub async fn create(peer: &Peer, table: Table) -> Result<(), Error> {
     delete(peer, table).await?;
     let name = peer.tables.of(table);
     let keys: &[(&str, &str)] = match table {
-        Table::Items | Table::Second | Table::Third | Table::Indexed | Table::Vectors | Table::Streamed => {
-            &[("pk", "HASH")]
-        }
         Table::Collections => &[("pk", "HASH"), ("sk", "RANGE")],
+        _ => &[("pk", "HASH")],
     };
-    let index_keys: &[&str] = if table == Table::Indexed { &INDEX_KEYS } else { &[] };
+    let index_keys = index_keys(table);
     let schema: Vec<Value> = keys.iter().map(|(key, kind)| json!({ "AttributeName": key, "KeyType": kind })).collect();
     let definitions: Vec<Value> = keys
         .iter()
@@ -58,7 +56,7 @@ pub async fn create(peer: &Peer, table: Table) -> Result<(), Error> {
             "Projection": { "ProjectionType": "KEYS_ONLY" },
         }]);
     }
-    if table == Table::Streamed {
+    if matches!(table, Table::Streamed | Table::Reindexed) {
         body["StreamSpecification"] = json!({ "StreamEnabled": true, "StreamViewType": "NEW_AND_OLD_IMAGES" });
     }
     send_request(peer, "DynamoDB_20120810.CreateTable", body).await?.into_body("CreateTable")?;

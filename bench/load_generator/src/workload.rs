@@ -47,6 +47,8 @@ pub enum Workload {
     Search,
     /// PutItem into a table with five global indexes that project all attributes
     PutIndexed,
+    /// PutItem that changes the keys of two such indexes, in a table that also has a stream
+    PutReindexed,
     /// PutItem into a table with a stream of new and old images
     PutStreamed,
     /// GetRecords of 100 records, restarting from the beginning at the end of the shard
@@ -86,6 +88,8 @@ pub enum Table {
     Collections,
     /// A table with only a partition key, plus global indexes.
     Indexed,
+    /// A table with only a partition key, plus a stream and global indexes whose keys change with each put.
+    Reindexed,
     /// A table with a partition key, a vector attribute and a vector index over all items.
     Vectors,
     /// A table with only a partition key, plus a stream.
@@ -184,6 +188,7 @@ impl Workload {
             Workload::BatchGet => "batch-get",
             Workload::Search => "search",
             Workload::PutIndexed => "put-indexed",
+            Workload::PutReindexed => "put-reindexed",
             Workload::PutStreamed => "put-streamed",
             Workload::GetRecords => "get-records",
             Workload::StreamLatency => "stream-latency",
@@ -204,6 +209,7 @@ impl Workload {
             Workload::Query | Workload::YcsbE | Workload::TransactSinglePartition => &[Table::Collections],
             Workload::Transact => &[Table::Items, Table::Second, Table::Third],
             Workload::PutIndexed => &[Table::Indexed],
+            Workload::PutReindexed => &[Table::Reindexed],
             Workload::Search => &[Table::Vectors],
             Workload::PutStreamed | Workload::GetRecords | Workload::StreamLatency => &[Table::Streamed],
             _ => &[Table::Items],
@@ -213,12 +219,12 @@ impl Workload {
     /// Returns whether a plain key-value store such as etcd can run this workload.
     pub fn needs_only_keys_and_values(self) -> bool {
         use Workload::{
-            BatchGet, BatchWrite, GetRecords, PutIndexed, PutStreamed, Query, ReplicationLatency, Scan, ScanPage,
-            Search, StreamLatency, YcsbE,
+            BatchGet, BatchWrite, GetRecords, PutIndexed, PutReindexed, PutStreamed, Query, ReplicationLatency, Scan,
+            ScanPage, Search, StreamLatency, YcsbE,
         };
         let streams = matches!(self, PutStreamed | GetRecords | StreamLatency);
         let queries = matches!(self, Query | Scan | ScanPage | Search | YcsbE);
-        !streams && !queries && !matches!(self, BatchWrite | BatchGet | PutIndexed | ReplicationLatency)
+        !streams && !queries && !matches!(self, BatchWrite | BatchGet | PutIndexed | PutReindexed | ReplicationLatency)
     }
 }
 
@@ -253,6 +259,7 @@ impl OperationGenerator {
             // own requests.
             Workload::Put | Workload::ReplicationLatency => Call::Put { table: Table::Items, key: any },
             Workload::PutIndexed => Call::Put { table: Table::Indexed, key: any },
+            Workload::PutReindexed => Call::Put { table: Table::Reindexed, key: any },
             Workload::Search => Call::Search,
             // This value is only a placeholder, because the workers of the `GetRecords` and `StreamLatency` workloads
             // build their own requests.
@@ -386,6 +393,7 @@ mod tests {
             (Workload::Scan, "Scan"),
             (Workload::ScanPage, "Scan"),
             (Workload::PutIndexed, "Put"),
+            (Workload::PutReindexed, "Put"),
             (Workload::Search, "Search"),
             (Workload::PutStreamed, "Put"),
             (Workload::Transact, "Transact"),
