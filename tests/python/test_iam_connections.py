@@ -629,7 +629,9 @@ def set_machine_task(node, check):
 def set_machine_log_group(node, check):
     group = create_log_group(node)[1] + ":*"
     logging = {"level": "ALL", "destinations": [{"cloudWatchLogsLogGroup": {"logGroupArn": group}}]}
-    check_machine_settings(node, check, {"loggingConfiguration": logging}, needs=on(group, "logs", "PutLogEvents"))
+    settings = {"loggingConfiguration": logging | {"includeExecutionData": True}}
+    reads = on(arn("states", "execution:*"), "states", "DescribeExecution GetExecutionHistory")
+    check_machine_settings(node, check, settings, needs=on(group, "logs", "PutLogEvents"), refused_by=reads)
 
 
 @row("State machine to activity")

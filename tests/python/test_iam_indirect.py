@@ -461,6 +461,45 @@ def test_action_that_a_creation_includes_is_decided_with_the_tags_of_that_creati
             create(team="b")
 
 
+def test_policy_of_a_new_api_is_decided_with_the_tags_of_that_api(web_node):
+    guardrail = deny("apigateway:UpdateRestApiPolicy", StringEquals={"aws:ResourceTag/env": "prod"})
+    client = create_user(web_node, allow("*"), guardrail).client("apigateway")
+    opened = policy(allow("execute-api:Invoke") | {"Principal": "*"})
+    client.create_rest_api(name="test", policy=opened, tags={"env": "test"})
+    with denied("apigateway:UpdateRestApiPolicy"):
+        client.create_rest_api(name="prod", policy=opened, tags={"env": "prod"})
+
+
+def test_deny_on_a_stage_stops_enabling_the_endpoint_of_its_api(web_node):
+    api = RestApi(web_node).mock("GET /").deploy()
+    client = denied_on_path(web_node, "PATCH", f"/restapis/{api.id}/stages/live")
+    patch = {"op": "replace", "path": "/disableExecuteApiEndpoint"}
+    client.update_rest_api(restApiId=api.id, patchOperations=[patch | {"value": "true"}])
+    with denied("/stages/live"):
+        client.update_rest_api(restApiId=api.id, patchOperations=[patch | {"value": "false"}])
+
+
+def test_deny_of_reading_executions_stops_logging_their_data(web_node):
+    role = create_role(web_node, trust=trust_policy(Service="states.amazonaws.com"))
+    definition = json.dumps({"StartAt": "a", "States": {"a": {"Type": "Succeed"}}})
+    client = create_user(web_node, allow("*"), deny("states:GetExecutionHistory")).client("stepfunctions")
+    group = {"cloudWatchLogsLogGroup": {"logGroupArn": create_log_group(web_node)[1] + ":*"}}
+    logging = {"level": "ALL", "destinations": [group]}
+    settings = {"definition": definition, "roleArn": role, "loggingConfiguration": logging}
+    arn = client.create_state_machine(name=unique("machine"), **settings)["stateMachineArn"]
+    with denied("states:GetExecutionHistory"):
+        client.update_state_machine(stateMachineArn=arn, loggingConfiguration=logging | {"includeExecutionData": True})
+
+
+def test_deny_of_deleting_a_schedule_stops_an_update_that_makes_it_delete_itself(web_node):
+    role = create_role(web_node, trust=trust_policy(Service="scheduler.amazonaws.com"))
+    schedule = {"Name": unique("schedule"), "Target": {"Arn": Queue(web_node).arn, "RoleArn": role}}
+    schedule |= {"ScheduleExpression": "rate(1 day)", "FlexibleTimeWindow": {"Mode": "OFF"}, "State": "DISABLED"}
+    connect("scheduler", web_node).create_schedule(**schedule)
+    deleting = schedule | {"ActionAfterCompletion": "DELETE"}
+    refuses(web_node, "scheduler:DeleteSchedule", lambda it: it.update_schedule(**deleting))
+
+
 def test_deny_of_disabling_a_rule_stops_a_put_that_disables_it(web_node):
     rule = {"Name": unique("rule"), "EventPattern": '{"source": ["nobody"]}'}
     connect("events", web_node).put_rule(**rule)

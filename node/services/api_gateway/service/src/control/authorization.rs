@@ -87,9 +87,11 @@ impl Authorization<'_> {
         for (group, stream) in &effects.logs {
             authorize_delivery(self.call, group, stream)?;
         }
-        for (path, resource_tags) in effects.policies {
+        for (path, (resource_tags, new_tags)) in effects.policies {
             let api = Authorization { resource_tags, ..*self };
             self.call.authorize_with(UPDATE_POLICY, &arn(&path), &api.context(&tags))?;
+            let changed = Authorization { resource_tags: new_tags, ..*self };
+            self.call.check_not_denied(UPDATE_POLICY, &arn(&path), &changed.context(&tags))?;
             // The request may be on a stage, which can have other tags.
             self.call.check_not_denied(UPDATE_POLICY, &arn(&path), &self.context(&tags))?;
         }

@@ -17,8 +17,8 @@ const ACCOUNT_ROLE: &str = "cloudwatchRoleArn";
 pub(super) struct Effects {
     /// The path, the current tags and the changes of each resource whose tags change.
     pub tagged: Vec<(ResourcePath, StringMap, TagChanges)>,
-    /// The tags of each API whose resource policy changes, by its path.
-    pub policies: BTreeMap<String, StringMap>,
+    /// The old and the new tags of each API whose resource policy changes, by its path.
+    pub policies: BTreeMap<String, (StringMap, StringMap)>,
     /// The ARN of each role that is set or used differently, with the path of its resource.
     pub roles: BTreeSet<(String, String)>,
     /// Like `roles`, for those that may get other input. Only a `Deny` refuses them.
@@ -201,8 +201,14 @@ impl Effects {
         let mut affected = affected_roles(&old.definition, &api.definition);
         let mut has_new_policy = old.definition.policy != api.definition.policy;
         self.add_tags(&path, Some(&old.settings.tags), &api.settings.tags);
+        // Enabling the API's own endpoint publishes all its stages, as a domain's mapping does.
+        let is_published = old.settings.disable_execute_api_endpoint && !api.settings.disable_execute_api_endpoint;
         for (name, stage) in &api.stages {
             let before = old.stages.get(name);
+            if is_published {
+                let tags = old.settings.tags.clone().into_iter().chain(stage.tags.clone()).collect();
+                self.implied_requests.insert((Part::Stage.path(api.kind, &api.id, name), "PATCH"), tags);
+            }
             self.add_tags(&format!("{path}/stages/{name}"), before.map(|before| &before.tags), &stage.tags);
             if let Some(log) = &stage.access_log
                 && before.is_none_or(|before| before.access_log != stage.access_log)
@@ -232,7 +238,7 @@ impl Effects {
         self.roles.extend(roles.into_iter().map(|role| (role, path.clone())));
         self.affected_roles.extend(affected.into_iter().map(|role| (role, path.clone())));
         if has_new_policy {
-            self.policies.insert(path, old.settings.tags.clone());
+            self.policies.insert(path, (old.settings.tags.clone(), api.settings.tags.clone()));
         }
         Ok(())
     }
@@ -518,7 +524,8 @@ mod tests {
     #[test]
     fn change_of_the_policy_or_tags_is_an_effect() {
         let policies = effects(|api| api.definition.policy = Some("{}".into())).policies;
-        assert_eq!(policies, BTreeMap::from([("/restapis/a".into(), [("old".into(), "1".into())].into())]));
+        let old = StringMap::from([("old".into(), "1".into())]);
+        assert_eq!(policies, BTreeMap::from([("/restapis/a".into(), (old.clone(), old))]));
         let tags = effects(|api| api.settings.tags = [("new".into(), "2".into())].into()).tagged.remove(0).2;
         assert_eq!(Ok(tags), requested_tags(&[("tagKeys".into(), "old".into())], br#"{"tags":{"new":"2"}}"#));
     }

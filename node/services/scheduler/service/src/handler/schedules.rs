@@ -1,6 +1,6 @@
 //! The operations on schedules.
 
-use super::{Answer, Named, Request, groups::PAGE_MAX};
+use super::{Answer, Named, Request, SIGNING_NAME, groups::PAGE_MAX};
 use crate::{
     PRINCIPAL,
     api::{
@@ -15,7 +15,7 @@ use crate::{
 };
 use stator_aws::{memory, pagination};
 use stator_commands::messages::REPLY_BYTES_MAX;
-use stator_gateway::{ANY_RESOURCE, Keys, RequestMemory, Resource};
+use stator_gateway::{ANY_RESOURCE, Action, Keys, RequestMemory, Resource};
 use stator_iam::ServiceRole;
 use stator_item::Token;
 use stator_messages::EntityId;
@@ -49,6 +49,10 @@ impl Request<'_> {
         let named = named(&input.group_name, &input.name);
         let ((group, messages), schedule_arn) = (self.authorize_schedule(named).await?, named.arn(&self.owner));
         self.call.authorize_pass_role(&input.target.role_arn, PRINCIPAL, &schedule_arn)?;
+        if self.operation == Operation::UpdateSchedule && input.action_after_completion.as_deref() == Some("DELETE") {
+            let deletion = Action { service: SIGNING_NAME, name: Operation::DeleteSchedule.name() };
+            self.call.check_not_denied(deletion, &named, &())?;
+        }
         if group.is_deleting {
             return Err(errors::CONFLICT.response(format!("Schedule group {} is being deleted.", named.group)));
         }

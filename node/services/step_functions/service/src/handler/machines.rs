@@ -3,12 +3,12 @@
 use super::{
     Answer,
     definitions::check_definition,
-    request::{IamResource, Request},
+    request::{IamResource, Request, action},
     tags::authorize_creation,
 };
 use crate::tasks;
-use stator_aws::{model::Timestamp, pagination};
-use stator_gateway::{ANY_RESOURCE, Authorized, RequestMemory};
+use stator_aws::{model::Timestamp, pagination, tags::Tags};
+use stator_gateway::{ANY_RESOURCE, Authorized, RequestMemory, Tagged};
 use stator_step_functions_model::{
     api::{
         arns::{Named, machine_name},
@@ -16,7 +16,7 @@ use stator_step_functions_model::{
         machines::{self, configuration_of, is_express, revision_id, summarize, update_of},
         page_size,
     },
-    state::{LogLevel, Logging, Machine, ResourceName, WorkflowChange, Workflows, machine_arn},
+    state::{LogLevel, Logging, Machine, ResourceName, WorkflowChange, Workflows, execution_arn, machine_arn},
 };
 use std::sync::Arc;
 
@@ -28,11 +28,15 @@ async fn latest_machine(request: &Request<'_>, arn: &str) -> Answer<Authorized<A
     catalog.allowed.on(machine).ok_or_else(|| request.not_found(Named::Machine(name)))
 }
 
-fn authorize_logging(request: &Request<'_>, logging: &Logging) -> Answer<()> {
-    match &logging.log_group_arn {
-        Some(arn) if logging.level != LogLevel::Off => Ok(tasks::authorize_logging(request.call, arn)?),
-        _ => Ok(()),
-    }
+/// A log with execution data shows what these actions do. AWS does not ask for them, so only a `Deny` counts.
+const EXECUTION_READS: [&str; 2] = ["DescribeExecution", "GetExecutionHistory"];
+
+fn authorize_logging(request: &Request<'_>, logging: &Logging, (name, tags): (&str, &Tags)) -> Answer<()> {
+    let Some(arn) = logging.log_group_arn.as_ref().filter(|_| logging.level != LogLevel::Off) else { return Ok(()) };
+    tasks::authorize_logging(request.call, arn)?;
+    let executions = Tagged(execution_arn(&request.owner, name, "*"), Some(tags));
+    let mut reads = EXECUTION_READS.into_iter().filter(|_| logging.includes_execution_data);
+    Ok(reads.try_for_each(|read| request.call.check_not_denied(action(read), &executions, &()))?)
 }
 
 pub(super) async fn create(
@@ -45,7 +49,7 @@ pub(super) async fn create(
     let (state_machine_arn, is_express) = (machine_arn(&request.owner, &name), is_express(r#type.as_deref()));
     let (tags, allowed) = authorize_creation(request, Named::Machine(&name), tags).await?;
     request.call.authorize_pass_role(&configuration.role_arn, tasks::SERVICE_PRINCIPAL, &state_machine_arn)?;
-    authorize_logging(request, &configuration.logging)?;
+    authorize_logging(request, &configuration.logging, (&name, &tags))?;
     check_definition(request, allowed, configuration.definition.text(), is_express, memory).await?;
     let created = request.put(allowed, WorkflowChange::CreateMachine { name, is_express, configuration, tags }).await?;
     Ok(CreateStateMachineOutput { creation_date: Timestamp(created.at_ms), state_machine_arn })
@@ -59,7 +63,7 @@ pub(super) async fn update(
     let machine = latest_machine(request, &input.state_machine_arn).await?;
     let update = update_of(&input, &request.owner)?;
     if let Some(logging) = &update.logging {
-        authorize_logging(request, logging)?;
+        authorize_logging(request, logging, (&machine.name, &machine.tags))?;
     }
     let (arn, current) = (&input.state_machine_arn, &machine.revision.configuration);
     if let Some(role_arn) = &update.role_arn {
