@@ -17,9 +17,6 @@ use stator_mutants::Mutant;
 use std::{future::Future, sync::Arc, time::Duration};
 use tokio::sync::{oneshot, watch};
 
-/// A leader renews its lease early once that outlasts a cache lease by less than this. Caches poll about as often.
-const RENEWAL_MARGIN: Duration = Duration::from_millis(50);
-
 /// A cheaply cloneable handle to a running replica. Dropping it does not stop the replica: call [`close`](Group::close)
 /// for that.
 #[derive(Clone)]
@@ -162,7 +159,7 @@ impl Group {
         self.0.leases.record_cache_lease(time);
         self.keep_active();
         let lease = self.lease()?;
-        if lease.left < time + RENEWAL_MARGIN && self.0.leases.may_renew(RENEWAL_MARGIN) {
+        if self.0.leases.record_poll(lease.left.saturating_sub(time)) {
             check_quorum::send_heartbeats(&self.0);
         }
         (lease.left >= time).then_some(lease)

@@ -14,6 +14,11 @@ use std::{
     time::Duration,
 };
 
+/// The shortest time between two heartbeats for caches, so that many caches cause no more than one does.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// The time by which a cache's next poll may take longer than its last.
+const POLL_JITTER: Duration = Duration::from_millis(10);
+
 /// All times are on the node's monotonic clock.
 pub(crate) struct Leases {
     clock: Arc<dyn Clock>,
@@ -28,8 +33,8 @@ pub(crate) struct Leases {
     transfer_term: AtomicU64,
     /// When the last lease that this replica granted to a caching node expires, in milliseconds.
     cache_lease_until_ms: AtomicU64,
-    /// When the lease was last renewed between two ticks.
-    renewed_at: Mutex<Duration>,
+    /// When a cache last asked for a lease, and when that last caused a heartbeat.
+    renewal: Mutex<(Duration, Duration)>,
 }
 
 impl Leases {
@@ -41,7 +46,7 @@ impl Leases {
             append_votes_from: Mutex::default(),
             transfer_term: AtomicU64::new(0),
             cache_lease_until_ms: AtomicU64::new(0),
-            renewed_at: Mutex::default(),
+            renewal: Mutex::default(),
         }
     }
 
@@ -99,13 +104,14 @@ impl Leases {
         Duration::from_millis(self.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.clock.elapsed())
     }
 
-    /// Returns `true` at most once in each `interval`, so that many caches cause no more heartbeats than one.
-    pub(crate) fn may_renew(&self, interval: Duration) -> bool {
-        let (now, mut renewed_at) = (self.clock.elapsed(), self.renewed_at.lock());
-        let is_due = now >= *renewed_at + interval;
-        if is_due {
-            *renewed_at = now;
-        }
+    /// Records that a cache has asked for a lease, which the leader's own outlasts by `spare`. Returns whether a
+    /// heartbeat must renew that now, because the next poll would find too little left.
+    pub(crate) fn record_poll(&self, spare: Duration) -> bool {
+        let (now, mut renewal) = (self.clock.elapsed(), self.renewal.lock());
+        let (polled_at, renewed_at) = *renewal;
+        let until_next_poll = now.saturating_sub(polled_at).max(RENEWAL_INTERVAL_MIN) + POLL_JITTER;
+        let is_due = spare < until_next_poll && now >= renewed_at + RENEWAL_INTERVAL_MIN;
+        *renewal = (now, if is_due { now } else { renewed_at });
         is_due
     }
 

@@ -8,6 +8,7 @@
 use crate::{
     LogPosition,
     adapter::{Follower, View},
+    check_quorum,
     encoding::VoteRecord,
     leader_search,
     replica::Replica,
@@ -201,11 +202,14 @@ async fn quiesce_group(replica: Arc<Replica>) {
     // From here on the leader has no lease and rejects proposals.
     set(&replica, true);
     let requests = plan.followers.iter().map(|(to, node)| ask_to_quiesce(&replica, (plan.vote, plan.last), *to, *node));
-    let have_agreed = join_all(requests).await.into_iter().all(|agreed| agreed);
+    // A follower that misses the request must get a heartbeat before it would campaign.
+    let answers = replica.node.environment.timeout(replica.node.settings.heartbeat(), join_all(requests)).await;
+    let have_agreed = answers.is_some_and(|answers| answers.into_iter().all(|agreed| agreed));
     // Check again, because an entry may have been proposed just before the flag was set. If quiescing fails, the next
     // heartbeats wake any followers that did quiesce.
     if !have_agreed || self::plan(&replica) != Some(plan) {
         wake(&replica);
+        check_quorum::send_heartbeats(&replica);
     }
 }
 

@@ -24,8 +24,8 @@ fn heal_all(ctx: &ScenarioContext) {
     }
 }
 
-/// Runs the leader's clock at half speed, so that its 600 ms lease lasts 1,200 ms of real time. Followers refuse to
-/// vote for 1,250 ms by their own clocks (1,282 ms of real time), so the lease still ends before an election.
+/// Runs the leader's clock at half speed, so that its 325 ms lease lasts 650 ms of real time. Followers refuse to
+/// vote for 650 ms by their own clocks (667 ms of real time), so the lease still ends before an election.
 pub(super) fn slow_clock(seed: u64) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {
         let mut result = ScenarioResult::default();
@@ -141,8 +141,8 @@ pub(super) fn restarted_voter(seed: u64) -> ScenarioResult {
                 cut_both(ctx, leadership, follower);
                 ctx.cluster.kill(follower);
                 let _starts_in_background = ctx.cluster.launch(follower);
-                // The follower refuses to vote for 1,250 ms after its last contact with the leader. A legitimate
-                // successor is elected only after that.
+                // The follower refuses to vote for 1,250 ms after its restart. A legitimate successor is elected only
+                // after that.
                 if let Some(stale) = ctx.stale_read(PK, leadership, ELECTED_WITHIN).await {
                     result.record(stale);
                 }

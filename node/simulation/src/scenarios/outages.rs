@@ -16,6 +16,9 @@ const PK: &str = "key 0";
 /// Time after the start of a network partition within which the nodes other than the leader must serve requests again.
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
 
+/// The same if the votes are not split. It is below the timeout of a forwarded command.
+const SERVED_AT_BEST_WITHIN: Duration = Duration::from_millis(950);
+
 /// Like `SERVED_WITHIN`, but longer, for scenarios in which the leader must first notice that it receives no responses.
 const SERVED_AFTER_SILENCE_WITHIN: Duration = Duration::from_secs(4);
 
@@ -118,18 +121,23 @@ pub(super) fn new_leader_read(seed: u64) -> ScenarioResult {
 }
 
 pub(super) fn leader_cannot_receive(seed: u64) -> ScenarioResult {
-    one_way(seed, SERVED_AFTER_SILENCE_WITHIN, |ctx, leader, other| ctx.cluster.network.cut(other, leader))
+    one_way(seed, [SERVED_AFTER_SILENCE_WITHIN; 2], |ctx, leader, other| ctx.cluster.network.cut(other, leader))
 }
 
 pub(super) fn leader_cannot_send(seed: u64) -> ScenarioResult {
-    one_way(seed, SERVED_WITHIN, |ctx, leader, other| ctx.cluster.network.cut(leader, other))
+    one_way(seed, [SERVED_AT_BEST_WITHIN, SERVED_WITHIN], |ctx, leader, other| ctx.cluster.network.cut(leader, other))
 }
 
 /// Blocks one direction of traffic between the leader and all other nodes, and measures how soon a write through
-/// another node succeeds.
-fn one_way(seed: u64, served_within: Duration, cut: impl Fn(&ScenarioContext, NodeId, NodeId)) -> ScenarioResult {
+/// another node succeeds: in the fastest of three rounds, and in each.
+fn one_way(
+    seed: u64,
+    [at_best_within, served_within]: [Duration; 2],
+    cut: impl Fn(&ScenarioContext, NodeId, NodeId),
+) -> ScenarioResult {
     run_scenario(seed, never_quiescent(), async |ctx| {
         let mut result = ScenarioResult::default();
+        let mut fastest = Duration::MAX;
         for _ in 0..3 {
             let leadership = ctx.wait_stable(PK).await;
             let others = ctx.others(leadership.leader);
@@ -143,8 +151,10 @@ fn one_way(seed: u64, served_within: Duration, cut: impl Fn(&ScenarioContext, No
             let took = ctx.now() - started;
             let is_late = took > served_within;
             result.record(is_late.then(|| format!("no write succeeded for {took:?}")));
+            fastest = fastest.min(took);
             ctx.cluster.network.heal_all();
         }
+        result.record((fastest > at_best_within).then(|| format!("even the fastest failover took {fastest:?}")));
         result
     })
 }

@@ -80,12 +80,27 @@ fn quiescent_follower_that_a_client_needs_replaces_a_frozen_leader_after_one_no_
 
 #[test]
 fn leader_grants_a_cache_lease_at_every_poll_although_its_ticks_are_further_apart() {
+    for round_trip_ms in [1, 20, 60] {
+        run(async {
+            let fixture = Fixture::leader(settings()).await;
+            fixture.on(&[2, 3], APPENDS, Reaction::AcceptAfter(round_trip_ms));
+            for poll in 0..100 {
+                let lease = fixture.group().grant_cache_lease(CACHE_LEASE_DURATION);
+                assert!(lease.is_some() || poll < 2, "poll {poll} with round trips of {round_trip_ms} ms");
+                pause(50 + round_trip_ms).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn follower_that_misses_the_request_to_quiesce_gets_a_heartbeat_within_the_no_vote_period() {
     run(async {
-        let fixture = Fixture::leader(settings()).await;
-        for poll in 0..100 {
-            let lease = fixture.group().grant_cache_lease(CACHE_LEASE_DURATION);
-            assert!(lease.is_some() || poll == 0, "poll {poll}");
-            pause(45).await;
-        }
+        let fixture = Fixture::leader(quiescing()).await;
+        fixture.on(&[3], &[Kind::Quiesce], Reaction::Ignore);
+        pause(8_000).await;
+        let times = Vec::from_iter(fixture.recorded(APPENDS).iter().filter(|it| it.node == 3).map(|it| it.at));
+        assert!(!fixture.recorded(&[Kind::Quiesce]).is_empty());
+        assert!(times.windows(2).all(|pair| pair[1] - pair[0] < ms(NO_VOTE_MS - 100)));
     });
 }
