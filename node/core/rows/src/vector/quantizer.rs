@@ -11,6 +11,9 @@ use std::f32::consts::FRAC_1_SQRT_2;
 const WORD_BITS: usize = u64::BITS as usize;
 /// A lower bound lies this many standard deviations below the estimate, as the paper recommends.
 const DEVIATIONS: f64 = 1.9;
+/// In fewer dimensions than this, neighbours have nearly the same code, so their bounds would all fail together.
+const INDEPENDENT_DIMENSIONS_MIN: usize = 32;
+const DEVIATIONS_IN_FEW_DIMENSIONS: f64 = 4.0;
 /// The number of bits for each dimension of a query.
 const QUERY_BITS: usize = 4;
 const ROTATION_ROUNDS: usize = 3;
@@ -88,7 +91,9 @@ impl Quantizer {
         let (count, sum) = (rotated.len() as f64, f64::from(rotated.iter().map(|value| value.abs()).sum::<f32>()));
         let deviation = ((count / (sum * sum) - 1.0).max(0.0) / (count - 1.0)).sqrt();
         let offset = if self.function == DistanceFunction::Euclidean { length * length } else { along };
-        let (scale, error) = (length / sum, length * DEVIATIONS * deviation);
+        let deviations =
+            if vector.len() < INDEPENDENT_DIMENSIONS_MIN { DEVIATIONS_IN_FEW_DIMENSIONS } else { DEVIATIONS };
+        let (scale, error) = (length / sum, length * deviations * deviation);
         (signs, Factors { scale: scale as f32, error: error as f32, offset: offset as f32 })
     }
 
@@ -252,6 +257,15 @@ mod tests {
         for (function, dimensions) in FUNCTIONS.into_iter().flat_map(|it| [50, 64, 200, 448].map(|size| (it, size))) {
             let share = violations(function, &uniform(dimensions, 1.0));
             assert!((0.01..0.05).contains(&share), "{function:?} in {dimensions} dimensions: {share}");
+        }
+    }
+
+    #[test]
+    fn bound_almost_never_fails_in_few_dimensions() {
+        for (function, dimensions) in FUNCTIONS.into_iter().flat_map(|it| [2, 3, 8].map(|size| (it, size))) {
+            let mut vectors = uniform(dimensions, 2.0);
+            vectors.iter_mut().flatten().for_each(|value| *value -= 1.0);
+            assert!(violations(function, &vectors) < 0.001, "{function:?} in {dimensions} dimensions");
         }
     }
 
