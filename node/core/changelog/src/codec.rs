@@ -2,7 +2,7 @@
 //!
 //! Layout, with sizes in bytes: version (1) | kind (1) | writer (1) | origin (1) | timestamp (16) | creation time (8) |
 //! flags for the images present (1) | images. If both images are present, they are the length of the new image (4), the
-//! new image, and the old image as its [delta](crate::delta) from the new one.
+//! new image, and the old image as its [delta] from the new one.
 //!
 //! Decoding an encoded record returns the same record. Invalid bytes return an error and never cause a panic.
 
