@@ -93,8 +93,8 @@ impl SystemTable {
     /// Returns whether items of this table expire, using [`SystemTable::EXPIRES`] as the time to live attribute.
     pub(crate) fn expires(self) -> bool {
         match self {
-            SystemTable::FunctionCode | SystemTable::AttributeLists => false,
-            SystemTable::RequestTokens | SystemTable::FunctionLogs => true,
+            SystemTable::FunctionCode | SystemTable::RequestTokens | SystemTable::AttributeLists => false,
+            SystemTable::FunctionLogs => true,
             SystemTable::Declared(table) => table.expires,
         }
     }

@@ -24,7 +24,8 @@ use crate::{
     resize::{CorrectCounts, DescribeResize, Drain, Resize},
     streams::{AddSegment, DescribeShards, DescribeShardsUnlessRetired, FindRecord, MaintainStreams, ReadShard},
     transactions::{
-        Decide, Finish, Forget, ForgetRequests, GetDecision, Prepare, TransactGet, TransactOne, TransactionWrite,
+        ClaimTokens, Decide, Finish, Forget, ForgetRequests, GetDecision, Prepare, TransactGet, TransactOne,
+        TransactionWrite,
     },
     triggers::{DescribeTrigger, StartTrigger, TriggerChange},
     vectors::Search,
@@ -252,6 +253,8 @@ macro_rules! with_commands {
             read ReadDestination(ReadDestination as ReadDestination),
             /// Drops stream records that have moved to the archive.
             write AddSegment(AddSegment as Box<AddSegment>),
+            /// Binds the request tokens of transactions to their requests.
+            write ClaimTokens(ClaimTokens as ClaimTokens),
         }
     };
 }

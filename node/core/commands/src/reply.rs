@@ -134,6 +134,8 @@ pub enum Reply {
     /// The next changes for the table's streaming destination.
     Destination(Box<DestinationPage>),
     InArchive(Box<ArchivedRead>),
+    /// The result of each claim of a request token.
+    TokensClaimed(Vec<Result<bool, Refusal>>),
 }
 
 /// The reason why a command did not succeed. The error table in the `api` crate maps each variant to a DynamoDB error.

@@ -8,7 +8,7 @@
 mod claim;
 mod commands;
 
-pub use claim::ClaimedTables;
+pub use claim::{CLAIM_MARGIN_MS, Claim, ClaimTokens, Claimant, ClaimedTables};
 pub use commands::{
     CancellationReason, CancellationReasons, Check, Decide, DuplicateRequest, Finish, FinishResult, Forget,
     ForgetRequests, GetDecision, IntentRead, ItemVersion, LocatedGet, LocatedWrite, Prepare, PrepareResult,

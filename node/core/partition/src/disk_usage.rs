@@ -14,7 +14,7 @@ use stator_item::{Bounds, PartitionId};
 pub struct UncountedRows {
     /// The partition's applied log positions.
     pub progress: Progress,
-    /// The tombstones and the expiry index, in the `Items` column family.
+    /// The tombstones, the expiry index and the request tokens, in the `Items` column family.
     pub auxiliary: Vec<Bounds>,
     /// The retained change records.
     pub log: Bounds,
@@ -31,7 +31,8 @@ pub struct UncountedRows {
 /// Returns the partition's uncounted rows, or `None` if it has neither a change log nor auxiliary rows.
 pub fn uncounted_rows(state: &PartitionState) -> Option<UncountedRows> {
     let Progress { table, span, first_change, last_change, closed, .. } = state.progress;
-    let indexes = state.parts.item_indexes().filter(|_| !closed && !state.resize.phase.is_retired());
+    let indexes = state.parts.item_indexes().chain(state.parts.transactions.requests.indexes());
+    let indexes = indexes.filter(|_| !closed && !state.resize.phase.is_retired());
     let auxiliary: Vec<Bounds> = indexes.map(|index| span.bounds(table, index)).collect();
     let (key, (start, end)) = (|record| change_key(state.partition, record).to_vec(), changes_bounds(state.partition));
     let streams = state.parts.streams.ranges(last_change).map(|(first, last)| (key(first), Some(key(last.next()))));

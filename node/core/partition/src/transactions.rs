@@ -7,6 +7,7 @@
 //!
 //! Source: Amazon DynamoDB Developer Guide, "Amazon DynamoDB Transactions: How it works".
 
+mod claims;
 mod evaluate;
 mod in_flight;
 mod journal;
@@ -26,7 +27,7 @@ pub use state::{Transactions, UnfinishedTransaction};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
-use stator_commands::transactions::{Decision, ItemLocation, RequestToken, TransactionId};
+use stator_commands::transactions::{Claimant, Decision, ItemLocation, RequestToken, TransactionId};
 use stator_format::first_version;
 use stator_item::{Key, KeyPosition, Timestamp};
 
@@ -89,15 +90,18 @@ impl ReplacedItem {
     }
 }
 
-/// The record that a partition keeps for the request token of a committed transaction.
+/// The record that a partition keeps for the request token of a committed transaction, or for the claim of a token.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RememberedRequest {
     /// The hash of the request's writes.
     pub payload: u128,
     /// The committed transaction. `None` if it ran in a single Raft log entry and so left no intents to resolve.
     pub transaction: Option<TransactionId>,
-    /// The commit time in milliseconds since 1970, by the wall clock of the partition's leader.
+    /// The commit time in milliseconds since 1970, by the wall clock of the partition's leader. For a claim, the latest
+    /// time at which its transaction can commit.
     pub decided_ms: u64,
+    /// Set only for a claim.
+    pub claimant: Option<Claimant>,
 }
 
 /// A replicated change to a partition's transaction state.
@@ -131,13 +135,13 @@ pub enum TransactionChange {
         /// The transaction whose commit record is dropped.
         transaction: TransactionId,
     },
-    /// Records the request token of a committed transaction.
+    /// Records the request token of a committed transaction, or the claim of a token.
     Remember {
         /// The `ClientRequestToken`.
         token: String,
         /// The record to keep for the token.
         request: RememberedRequest,
-        /// The position of the transaction's first item.
+        /// The position of the transaction's first item, or of the claim.
         home: KeyPosition,
     },
     /// Drops the request tokens of old transactions.
@@ -157,7 +161,7 @@ impl TransactionChange {
                 // An encoded location has the same fields, and a few bytes of lengths.
                 committed.participants.len() * (size_of::<ItemLocation>() + 8)
             }
-            TransactionChange::Remember { token, home, .. } => token.len() + home.key().len() + 64,
+            TransactionChange::Remember { token, home, .. } => token.len() + home.key().len() + 128,
             TransactionChange::Decide { .. }
             | TransactionChange::Forget { .. }
             | TransactionChange::ForgetRequests { .. } => 64,

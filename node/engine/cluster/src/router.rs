@@ -20,9 +20,7 @@ use crate::{
     start_ts_clock::StartTsClock,
 };
 use parking_lot::RwLock;
-use stator_catalog::{
-    CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, global_table::served_table,
-};
+use stator_catalog::{CapacityKind, PartitionDescription, TableDescription, TableStatus, global_table::served_table};
 use stator_commands::{Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, transactions::Verdict};
 use stator_consensus::{Activity, Leadership};
 use stator_environment::{Backoff, BoxFuture};
@@ -214,8 +212,9 @@ impl Router {
         }
     }
 
-    /// Rejects commands that add data when disks are full. Writes of request tokens are exempt, because transactions
-    /// that only delete items need them too. Also throttles writes that no majority of the disks can keep up with.
+    /// Rejects commands that add data when disks are full. Claims of request tokens do not count, because
+    /// transactions that only delete items need them too. Also throttles writes that no majority of the disks can keep
+    /// up with.
     fn check_disks(&self, partition: &PartitionDescription, command: &Command) -> Result<(), Refusal> {
         let (impairments, members) = (&self.host.impairments, &partition.members);
         if !command.is_write() {
@@ -229,13 +228,8 @@ impl Router {
         {
             return Err(Refusal::DiskFull(node));
         }
-        let is_token = || {
-            let catalog = self.client.copy.catalog();
-            catalog.system_table(SystemTable::RequestTokens).is_some_and(|tokens| tokens.id == partition.table)
-        };
         if command.adds_data()
             && let Some(node) = impairments.full_disk(self.host.node, members)
-            && !is_token()
         {
             return Err(Refusal::DiskFull(node));
         }

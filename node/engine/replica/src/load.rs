@@ -113,6 +113,9 @@ impl LoadCounter {
                 let done = (0..).zip(&merge.items).filter(|(index, _)| merged.busy.binary_search(index).is_err());
                 done.for_each(|(_, write)| item(&write.key, write.item.as_ref().map_or(0, |item| item.len())));
             }
+            (Command::ClaimTokens(tokens), _) => {
+                tokens.claims.iter().for_each(|claim| self.count_write(0, || Some((claim.position(), Vec::new()))));
+            }
             (Command::Repair(repair), _) => repair.items.iter().for_each(|repair| item(&repair.key, 0)),
             (Command::Expire(expire), Reply::Expired(count)) => {
                 let due = expire.due.iter().take(usize::try_from(*count).unwrap_or(usize::MAX));

@@ -320,9 +320,11 @@ impl Metering {
             && table.is_some()
             && outcome.is_ok()
         {
-            let prepared = self.prepared.lock().remove(&finish.transaction);
-            if let Some(cost) = prepared.filter(|_| finish.committed.is_some()) {
-                self.consume(CapacityKind::Write, &cost, table, now);
+            for (transaction, committed) in &finish.transactions {
+                let prepared = self.prepared.lock().remove(transaction);
+                if let Some(cost) = prepared.filter(|_| committed.is_some()) {
+                    self.consume(CapacityKind::Write, &cost, table, now);
+                }
             }
         }
         let Some(kind) = request.command.capacity_kind() else {

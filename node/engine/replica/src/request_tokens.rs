@@ -4,7 +4,7 @@
 //! passed on the wall clock, and this replica has also held it for ten minutes on the monotonic clock.
 
 use parking_lot::Mutex;
-use stator_commands::transactions::REQUEST_AGE_MS_MAX;
+use stator_commands::transactions::{CLAIM_MARGIN_MS, REQUEST_AGE_MS_MAX};
 use stator_partition::{Entry, parts::PartChange, transactions::TransactionChange};
 use std::{
     collections::VecDeque,
@@ -36,12 +36,13 @@ impl RequestTokens {
     /// Starts the retention timer for the request tokens in a log entry. The tokens cannot expire before it runs out.
     /// Followers start the timer too, so that a new leader need not restart it.
     pub fn hold_tokens_of(&self, entry: &Entry, now: impl FnOnce() -> Duration) {
-        let decided = entry.effects.iter().flat_map(|effects| &effects.parts).filter_map(|part| match part {
-            PartChange::Transactions(TransactionChange::Remember { request, .. }) => Some(request.decided_ms),
+        let requests = entry.effects.iter().flat_map(|effects| &effects.parts).filter_map(|part| match part {
+            PartChange::Transactions(TransactionChange::Remember { request, .. }) => Some(request),
             _ => None,
         });
-        if let Some(decided_ms) = decided.min() {
-            self.hold(decided_ms, now());
+        if let Some(first) = requests.min_by_key(|request| request.decided_ms) {
+            // A partition has either claims or the tokens of commits.
+            self.hold(first.decided_ms, now() + Duration::from_millis(first.claimant.map_or(0, |_| CLAIM_MARGIN_MS)));
         }
     }
 

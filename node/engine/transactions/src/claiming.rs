@@ -7,31 +7,43 @@
 //! first item) records that, and ensures that the transaction runs only once.
 
 use crate::{
+    batcher::{self, Batched},
     coordinator::{Coordinator, WriteOutcome},
-    parts::Part,
+    parts::{Part, needs_regrouping},
 };
 use stator_catalog::SystemTable;
-use stator_cluster::{ChangeError, Consistency, Deadline, known_system_table, system_table};
+use stator_cluster::{ChangeError, Consistency, Deadline, system_table};
 use stator_commands::{
     Refusal,
-    transactions::{ClaimedTables, LocatedWrite, RequestToken},
+    transactions::{Claim, ClaimTokens, LocatedWrite, RequestToken},
 };
+use stator_item::Timestamp;
 use stator_mutants::Mutant;
 
+impl Batched for ClaimTokens {
+    type Share = Claim;
+    type Result = Result<bool, Refusal>;
+
+    fn of(claims: Vec<Claim>) -> ClaimTokens {
+        ClaimTokens { claims }
+    }
+
+    fn start_ts(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn result(results: &Self::Answer, index: usize) -> Option<Self::Result> {
+        results.get(index).cloned()
+    }
+}
+
 impl Coordinator {
-    /// Durably records that this request uses its request token, if it has one. Returns whether that was already
-    /// recorded, as it is for a retry.
+    /// Durably records that this request uses its request token, if it has one. Returns whether an earlier attempt had
+    /// recorded that.
     ///
-    /// After an error, the transaction must not take effect. `TokenMismatch` means that another request used the token
-    /// within the last ten minutes. `Invalid` or `NoSuchTable` means that an earlier attempt had its first item in a
-    /// different table (see [`ClaimedTables`]).
-    pub async fn claim(
-        &self,
-        request: Option<&RequestToken>,
-        tables: Option<ClaimedTables>,
-        deadline: Deadline,
-    ) -> Result<bool, Refusal> {
-        let Some(request) = request.filter(|_| !stator_mutants::is(Mutant::SkipRequestTokenClaim)) else {
+    /// After an error, the transaction must not take effect. See [`Claim::evaluate`] for the refusals.
+    pub(crate) async fn claim(&self, claim: Option<Claim>, deadline: Deadline) -> Result<bool, Refusal> {
+        let Some(claim) = claim.filter(|_| !stator_mutants::is(Mutant::SkipRequestTokenClaim)) else {
             return Ok(false);
         };
         let table =
@@ -39,16 +51,30 @@ impl Coordinator {
                 ChangeError::Refused(refusal) => Refusal::Unavailable(refusal.to_string()),
                 ChangeError::DeadlinePassed => Refusal::DeadlinePassed,
             })?;
-        let put = request.claim(tables, self.environment.clock.wall_ms());
-        let location = (table, put.key.position());
-        match self.partition_client.ask(location, put, Consistency::Strong, deadline).await {
-            Ok(written) => Ok(written.old_bytes > 0),
-            Err(Refusal::ConditionFailed { old_item }) => Err(request.claim_refusal(tables, old_item.as_deref())),
-            Err(Refusal::NoSuchTable) => {
-                Err(Refusal::Unavailable("the system table for request tokens does not exist".to_owned()))
+        let location = (table, claim.position());
+        let shared = match self.partition_client.partition_of(table, location.1) {
+            Some(partition) => Some(self.claims.submit(partition.id, claim.clone(), deadline).await),
+            None => None,
+        };
+        let outcome = match shared.filter(|shared| !shared.as_ref().is_err_and(needs_regrouping)) {
+            Some(outcome) => outcome,
+            // A claim that is sent alone follows its token through splits and merges.
+            None => {
+                let alone = ClaimTokens::of(vec![claim]);
+                let sent = Box::pin(self.partition_client.ask(location, alone, Consistency::Strong, deadline));
+                batcher::result::<ClaimTokens>(&sent.await, 0)
             }
-            Err(refusal) => Err(refusal),
-        }
+        };
+        outcome.map_err(|refusal| match refusal {
+            Refusal::NoSuchTable => {
+                Refusal::Unavailable("the system table for request tokens does not exist".to_owned())
+            }
+            // The claim may have been stored, but the transaction is known to have no effect.
+            Refusal::DeadlinePassed => {
+                Refusal::Unavailable("the request token could not be recorded in time".to_owned())
+            }
+            refusal => refusal,
+        })?
     }
 
     /// Returns whether the request has committed, and if so finishes its transaction. `first` is the request's first
@@ -72,11 +98,8 @@ impl Coordinator {
 
     /// Resets a request token's claim, the record of which request used the token. Called when the first attempt finds
     /// that a table was deleted, so that the request can be retried after the table is recreated.
-    pub(crate) async fn reset_claim(&self, request: &RequestToken, tables: ClaimedTables, deadline: Deadline) {
-        let Some(table) = known_system_table(&*self.tables, SystemTable::RequestTokens) else { return };
-        let put = request.reset_claim(tables, self.environment.clock.wall_ms());
-        let location = (table, put.key.position());
-        if let Err(refusal) = self.partition_client.ask(location, put, Consistency::Strong, deadline).await {
+    pub(crate) async fn reset_claim(&self, claim: Claim, deadline: Deadline) {
+        if let Err(refusal) = self.claim(Some(Claim { is_reset: true, ..claim }), deadline).await {
             tracing::debug!(
                 %refusal,
                 "could not reset the claim of a request token, which still refers to a deleted table"

@@ -7,6 +7,7 @@ mod preparing;
 mod replies;
 
 use crate::{
+    batcher::Batcher,
     finishing::{ask, finish_all, forget},
     forget_queue::ForgetQueue,
     parts::{Part, in_order, routed_parts},
@@ -19,9 +20,9 @@ use stator_commands::{
     capacity::Throttled,
     items::WriteReply,
     transactions::{
-        CancellationReason, CancellationReasons, ClaimedTables, CommitRecord, Decide, Decision, DuplicateRequest,
-        ItemLocation, LocatedWrite, PreparedParticipants, RequestToken, TransactOne, TransactionId, TransactionWrite,
-        Verdict,
+        CancellationReason, CancellationReasons, Claim, ClaimTokens, ClaimedTables, CommitRecord, Decide, Decision,
+        DuplicateRequest, Finish, ItemLocation, LocatedWrite, PreparedParticipants, RequestToken, TransactOne,
+        TransactionId, TransactionWrite, Verdict,
     },
 };
 use stator_environment::Environment;
@@ -51,6 +52,8 @@ pub struct Coordinator {
     pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) tables: Arc<dyn Tables>,
     pub(crate) environment: Environment,
+    pub(crate) claims: Arc<Batcher<ClaimTokens>>,
+    finishes: Arc<Batcher<Finish>>,
     pub(crate) forget_queue: ForgetQueue,
 }
 
@@ -96,7 +99,16 @@ impl From<Refusal> for Stop {
 
 impl Coordinator {
     pub fn new(client: Arc<dyn PartitionClient>, tables: Arc<dyn Tables>, environment: Environment) -> Coordinator {
-        Coordinator { partition_client: client, tables, environment, forget_queue: ForgetQueue::default() }
+        let claims = Batcher::new(client.clone(), environment.clone());
+        let finishes = Batcher::new(client.clone(), environment.clone());
+        Coordinator {
+            partition_client: client,
+            tables,
+            environment,
+            claims,
+            finishes,
+            forget_queue: ForgetQueue::default(),
+        }
     }
 
     /// Applies all writes or none. After `DeadlinePassed` the outcome is unknown, but is resolved soon either way.
@@ -117,7 +129,9 @@ impl Coordinator {
             && part.fits_one_message()
         {
             // This single command also commits the transaction, so first record the request token as used.
-            is_retry = self.claim(request.as_ref(), None, deadline).await?;
+            let attempt = || self.environment.random.next_u128();
+            let claim = |request| Claim { request, attempt: attempt(), tables: None, is_reset: false };
+            is_retry = self.claim(request.clone().map(claim), deadline).await?;
             is_claimed = true;
             match self.write_one(part, &request, deadline).await {
                 Err(Refusal::TooLargeForOne) => {}
@@ -181,9 +195,7 @@ impl Coordinator {
         let Some((transaction, CommitRecord { timestamp, participants })) = finish_repeated.unfinished else {
             return Ok(WriteOutcome::Repeated);
         };
-        let (client, environment) = (&*self.partition_client, &self.environment);
-        let end = (transaction, Some(timestamp));
-        if finish_all(client, environment, end, &participants, deadline).await.is_err() {
+        if finish_all(&self.finishes, (transaction, Some(timestamp)), &participants, deadline).await.is_err() {
             return Err(Refusal::TransactionInProgress);
         }
         self.forget_soon(home, transaction);
@@ -202,11 +214,10 @@ impl Coordinator {
     }
 
     async fn execute(&self, transaction: &mut Transaction) -> Result<WriteOutcome, Refusal> {
-        let tables = transaction.claimed_tables();
+        let own_claim = transaction.claim();
         let others = transaction.parts.split_off(1);
         // Record the request token as used while the participants prepare, so that this write adds no latency.
-        let unclaimed = transaction.request.as_ref().filter(|_| !transaction.is_claimed);
-        let claim = self.claim(unclaimed, tables, transaction.deadline);
+        let claim = self.claim(own_claim.clone(), transaction.deadline);
         let (claimed, (others, prepared)) = join(claim, self.prepare(transaction, others)).await;
         transaction.parts.extend(others);
         let is_retry = match claimed {
@@ -215,12 +226,11 @@ impl Coordinator {
         };
         let outcome = self.decide_and_finish(transaction, prepared).await;
         if !is_retry
-            && !transaction.is_claimed
             && matches!(outcome, Err(Refusal::NoSuchTable))
-            && let Some((request, tables)) = transaction.request.as_ref().zip(tables)
+            && let Some(claim) = own_claim.filter(|claim| claim.tables.is_some())
         {
             // Box this future, because it is rarely needed and would enlarge the future of every transaction.
-            Box::pin(self.reset_claim(request, tables, transaction.deadline)).await;
+            Box::pin(self.reset_claim(claim, transaction.deadline)).await;
         }
         outcome.map_err(|refusal| retryable_if_throttled(refusal, is_retry))
     }
@@ -271,8 +281,7 @@ impl Coordinator {
         if !matches!(stop, Stop::Unknown) {
             let end = (transaction.id, None);
             let deadline = self.deadline_in(ABORT_TIMEOUT);
-            let result =
-                finish_all(&*self.partition_client, &self.environment, end, &locations(prepared), deadline).await;
+            let result = finish_all(&self.finishes, end, &locations(prepared), deadline).await;
             if let Err(refusal) = result {
                 tracing::debug!(%refusal, "some participants missed an abort; recovery will clean up");
             }
@@ -296,8 +305,7 @@ impl Coordinator {
         let participants = locations(others);
         if stator_mutants::is(Mutant::FinishBeforeDecision) {
             let end = (transaction.id, Some(timestamp));
-            let _ =
-                finish_all(&*self.partition_client, &self.environment, end, &participants, transaction.deadline).await;
+            let _ = finish_all(&self.finishes, end, &participants, transaction.deadline).await;
         }
         let remote = PreparedParticipants {
             transaction: transaction.id,
@@ -372,9 +380,7 @@ impl Coordinator {
             forget(&*self.partition_client, &self.environment, forgotten, transaction.deadline).await;
         }
         let end = (transaction.id, Some(timestamp));
-        let finished =
-            finish_all(&*self.partition_client, &self.environment, end, participants, self.deadline_in(FINISH_TIMEOUT))
-                .await;
+        let finished = finish_all(&self.finishes, end, participants, self.deadline_in(FINISH_TIMEOUT)).await;
         // The transaction is committed and recovery will finish it if necessary, but report success only if all
         // participants have applied it.
         finished.map_err(|_| Stop::Unknown)
@@ -400,8 +406,11 @@ impl Part<TransactionWrite> {
 }
 
 impl Transaction {
-    fn claimed_tables(&self) -> Option<ClaimedTables> {
-        ClaimedTables::of(self.id, self.home.table, self.parts.iter().map(|part| part.location.table))
+    /// Returns the claim of the request's token, unless it has none or has claimed it.
+    fn claim(&self) -> Option<Claim> {
+        let request = self.request.clone().filter(|_| !self.is_claimed)?;
+        let tables = ClaimedTables::of(self.home.table, self.parts.iter().map(|part| part.location.table));
+        Some(Claim { request, attempt: self.id.number, tables, is_reset: false })
     }
 
     fn writes_count(&self) -> usize {

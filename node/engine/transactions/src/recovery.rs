@@ -9,6 +9,7 @@
 //! retried at a time, under a separate concurrency limit, until a retry succeeds.
 
 use crate::{
+    batcher::Batcher,
     finishing::{ask, finish_all, finish_one, forget},
     parts::Part,
     settings::Settings,
@@ -50,6 +51,7 @@ type RequiredPartitions = BTreeSet<PartitionId>;
 pub struct Recovery {
     node: Arc<Node>,
     partition_client: Arc<dyn PartitionClient>,
+    finishes: Arc<Batcher<Finish>>,
     settings: Settings,
     in_flight: Arc<InFlight<RecoveryKey>>,
     /// The time of the last failed attempt, for each set of partitions that unfinished transactions still depend on.
@@ -66,6 +68,7 @@ impl Recovery {
         );
         Arc::new(Recovery {
             partition_client: node.partition_client(),
+            finishes: Batcher::new(node.partition_client(), node.environment().clone()),
             node,
             settings,
             in_flight: InFlight::new(CONCURRENCY_MAX),
@@ -143,18 +146,11 @@ impl Recovery {
             UnfinishedTransaction::Intent { transaction, home, location } => {
                 let committed = self.decision(transaction, home, deadline).await?.committed();
                 // If a split has separated the intents meanwhile, the leader of the other half finishes its own.
-                finish_one(
-                    client,
-                    environment,
-                    &Part::single(location, ()),
-                    Finish { transaction, committed },
-                    deadline,
-                )
-                .await
+                finish_one(&self.finishes, &Part::single(location, ()), (transaction, committed), deadline).await
             }
             UnfinishedTransaction::Committed { transaction, committed } => {
                 let end = (transaction, Some(committed.timestamp));
-                finish_all(client, environment, end, &committed.participants, deadline).await?;
+                finish_all(&self.finishes, end, &committed.participants, deadline).await?;
                 // Drop this partition's copy of the record, even if it is not the home: a split gives both successors a
                 // copy, and each drops its own.
                 forget(client, environment, vec![(own_location, transaction)], deadline).await;

@@ -15,6 +15,7 @@ use stator_item::{
     Key, KeyPosition, Timestamp,
     size::{ITEM_BYTES_MAX, item_size_encoded, key_size},
 };
+use std::collections::BTreeMap;
 
 /// A `ConditionCheck`. It changes nothing, but the item must satisfy the condition when the transaction commits.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -203,13 +204,19 @@ pub struct Decide {
     pub verdict: Verdict,
 }
 
-/// Resolves a transaction's intents in this partition: applies them after a commit, or discards them after an abort.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+/// Resolves the intents of transactions in this partition: applies them after a commit, or discards them after an
+/// abort. Idempotent.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Finish {
-    /// The transaction whose intents are resolved.
-    pub transaction: TransactionId,
-    /// The commit timestamp, or `None` if the transaction was aborted.
-    pub committed: Option<Timestamp>,
+    /// Each transaction with its commit timestamp, or with `None` if it was aborted.
+    pub transactions: BTreeMap<TransactionId, Option<Timestamp>>,
+}
+
+impl Finish {
+    /// Returns the command that finishes one transaction.
+    pub fn of(transaction: TransactionId, committed: Option<Timestamp>) -> Finish {
+        Finish { transactions: BTreeMap::from([(transaction, committed)]) }
+    }
 }
 
 /// Drops the commit records of transactions that every participant has finished.

@@ -95,7 +95,7 @@ fn only_already_prepared_transactions_can_commit_with_a_timestamp_before_a_backu
     );
     leader.write(&command("put a=2")).unwrap();
     let committed = Some(Timestamp { wall_ms: 1_002, counter: 0, node: 2 });
-    leader.write(&Finish { transaction, committed }.into()).unwrap();
+    leader.write(&Finish::of(transaction, committed).into()).unwrap();
     assert_eq!(change_times(&leader), [5_001, 1_002]);
     let earlier = ArchiveBarrier::parse_outcome(leader.write(&ArchiveBarrier { at_ms: 2_000 }.into())).unwrap();
     assert_eq!((earlier.at_ms, earlier.items), (5_001, 2), "an earlier barrier returns the time of the latest write");

@@ -52,7 +52,7 @@ fn transaction_invalidates_cached_items_both_at_prepare_and_at_commit() {
     let loaded = load(&leader, command("get a=1"));
     assert!(matches!(loaded.reply, Reply::Intended(_)), "the load should return the undecided intent: {loaded:?}");
     let committed = Some(leader.overlay.last_timestamp());
-    assert_eq!(invalidated_keys(&mut leader, &Command::Finish(Finish { transaction, committed })), [row_key(1)]);
+    assert_eq!(invalidated_keys(&mut leader, &Command::Finish(Finish::of(transaction, committed))), [row_key(1)]);
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn put_and_update_count_as_adding_data_both_inside_and_outside_a_transaction() {
     let transaction = TransactionId::default();
     let ends: [Command; 3] = [
         Decide { transaction, verdict: Verdict::Abort }.into(),
-        Finish { transaction, committed: None }.into(),
+        Finish::of(transaction, None).into(),
         Forget { transactions: vec![transaction] }.into(),
     ];
     assert!(ends.iter().all(|end| end.ends_transaction() && !end.adds_data() && !end.has_request_token()));
@@ -112,7 +112,7 @@ fn only_client_writes_use_write_capacity_and_count_in_contributor_insights() {
         Close.into(),
         AdvanceLowWaterMark { start_ms: 1 }.into(),
         Decide { transaction, verdict: Verdict::Abort }.into(),
-        Finish { transaction, committed: None }.into(),
+        Finish::of(transaction, None).into(),
         Forget { transactions: Vec::new() }.into(),
         ForgetRequests { before_ms: 1 }.into(),
     ];

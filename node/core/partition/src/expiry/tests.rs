@@ -215,7 +215,7 @@ fn expired_item_locked_by_a_transaction_is_deleted_only_after_the_transaction_en
     assert_eq!(keys(&leader), ["1"]);
     assert_eq!(find_due(&leader, Window::at(leader.now_ms), 10).count, 1, "the skipped item is still due");
     let committed = Some(Timestamp { wall_ms: leader.now_ms + 9, counter: 0, node: 1 });
-    leader.write(&Command::Finish(Finish { transaction, committed })).expect("finished");
+    leader.write(&Command::Finish(Finish::of(transaction, committed))).expect("finished");
     assert_intact(&leader);
     assert_eq!(sweep(&mut leader), 1);
     assert_eq!(keys(&leader), Vec::<String>::new());

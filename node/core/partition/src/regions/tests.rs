@@ -366,7 +366,7 @@ fn replicated_write_waits_for_the_transaction_on_its_item() {
     };
     let Ok(Reply::Decided(_)) = fixture.0[1].write(&Decide { transaction, verdict: commit }.into()) else { panic!() };
     let committed = Some(fixture.0[1].replica.state.last_timestamp());
-    fixture.0[1].write(&Finish { transaction, committed }.into()).expect("finishing the transaction should succeed");
+    fixture.0[1].write(&Finish::of(transaction, committed).into()).expect("finishing the transaction should succeed");
     fixture.exchange_all();
     fixture.assert_equal();
     assert_eq!(fixture.items(0), ["a=1 x=2", "a=2 x=1"], "the transaction committed later, so it should win");

@@ -33,7 +33,7 @@ use stator_rows::{
     ReadError,
     items::{Image, item_row_key, written_rows},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// Maximum size in bytes of the changes of a transaction that commits in one Raft log entry. A larger transaction uses
 /// two-phase commit instead.
@@ -295,8 +295,8 @@ impl EvalContext<'_> {
         transaction: Option<TransactionId>,
         home: KeyPosition,
     ) -> PartChange {
-        let token = request.token.clone();
-        let request = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
+        let (token, decided_ms) = (request.token.clone(), self.now.wall_ms);
+        let request = RememberedRequest { payload: request.payload, transaction, decided_ms, claimant: None };
         PartChange::Transactions(TransactionChange::Remember { token, request, home })
     }
 }
@@ -357,26 +357,32 @@ impl Write for Finish {
     }
 }
 
-/// Applies a committed transaction's intents as row writes, or discards an aborted transaction's intents.
+/// Applies the intents of committed transactions as row writes, and discards those of aborted ones.
 fn finish(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, finish: &Finish) -> Result<Outcome, ReadError> {
-    let intents = if reading.is_closed() { BTreeMap::new() } else { reading.intents_of(finish.transaction) };
+    let mut intents = Vec::new();
+    if !reading.is_closed() {
+        for (transaction, committed) in &finish.transactions {
+            intents.extend(reading.intents_of(*transaction).into_iter().map(|intent| (intent, *committed)));
+        }
+    }
     let mut effects = Effects::default();
     let (mut bytes, mut has_more) = (0, false);
-    for (row_key, intent) in intents {
+    for ((row_key, intent), committed) in intents {
         if bytes >= FINISH_BYTES_FULL {
             has_more = !stator_mutants::is(Mutant::FinishFirstEntryOnly);
             break;
         }
-        if let Some(version) = finish.committed
+        if let Some(version) = committed
             && let Some(item) = finish_intent(reading, &row_key, &intent, version)?
         {
             bytes += item.bytes();
             reading.record_writes(&item.rows);
             effects.items.push(item);
         }
+        bytes += row_key.len();
         effects.parts.push(PartChange::Transactions(TransactionChange::RemoveIntent { row_key }));
     }
-    let timestamp = finish.committed.map_or(ctx.timestamp, |version| version.max(ctx.timestamp));
+    let timestamp = finish.transactions.values().flatten().copied().fold(ctx.timestamp, Timestamp::max);
     let has_effects = !effects.parts.is_empty();
     Ok((has_effects.then_some(effects), timestamp, Ok(Reply::Finished(FinishResult { has_more }))))
 }

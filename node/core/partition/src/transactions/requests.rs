@@ -1,4 +1,4 @@
-//! The request tokens of the transactions that this partition has committed.
+//! The request tokens of the transactions that this partition has committed, or the [claims](super::claims) of tokens.
 //!
 //! Each is a row next to the items, at the position of its transaction's first item. So it splits and
 //! moves with that item, and takes no memory. The rows are not deleted one by one. They are written to the current one

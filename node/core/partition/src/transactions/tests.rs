@@ -1,6 +1,7 @@
 //! Tests of preparing, deciding and finishing transactions on one in-memory partition, and of concurrent reads and
 //! writes.
 
+mod claims;
 mod commit_paths;
 mod edges;
 mod in_flight;
@@ -76,7 +77,7 @@ pub(super) fn abort(number: u128) -> Command {
 }
 
 pub(super) fn finish(number: u128, committed: Option<Timestamp>) -> Command {
-    Command::Finish(Finish { transaction: id(number), committed })
+    Command::Finish(Finish::of(id(number), committed))
 }
 
 fn forget(number: u128) -> Command {
@@ -114,6 +115,35 @@ fn successive_transactions_on_one_item_keep_item_and_byte_counts_correct() {
     }
     let counts = leader.replica.state.counts();
     assert!(counts.iter().all(|count| (count.items, count.bytes) == (0, 0)), "{counts:?}");
+}
+
+#[test]
+fn shared_finish_commits_and_aborts_each_transaction_by_its_own_decision() {
+    let mut leader = Leader::of(table(false, true));
+    let [one, _, three] = [1, 2, 3].map(|number| prepared(&mut leader, number, &[&format!("put a={number}")]));
+    let later = three.next(three.wall_ms + 5_000, 2);
+    let transactions = [(id(1), Some(later)), (id(2), None), (id(3), Some(three)), (id(4), Some(one))].into();
+    let finish = Command::Finish(Finish { transactions });
+    for _ in 0..2 {
+        assert_eq!(leader.write(&finish), FINISHED);
+        assert_eq!(["a=1", "a=2", "a=3"].map(|key| applied(&leader, key).is_empty()), [false, true, false]);
+        let state = &leader.replica.state;
+        assert!(state.has_no_unfinished_transactions() && state.last_timestamp() >= later);
+        assert_eq!(state.last_change().0, 2);
+    }
+}
+
+#[test]
+fn shared_finish_of_many_aborts_with_long_keys_takes_several_entries() {
+    let mut leader = Leader::of(table(false, false));
+    for number in 0..20 {
+        let lines = Vec::from_iter((0..100).map(|item| format!("delete a=k{:02000}", 100 * number + item)));
+        prepared(&mut leader, number, &Vec::from_iter(lines.iter().map(String::as_str)));
+    }
+    let finish = Command::Finish(Finish { transactions: (0..20).map(|number| (id(number), None)).collect() });
+    assert_eq!(leader.write(&finish), Ok(Reply::Finished(FinishResult { has_more: true })));
+    assert_eq!(leader.write(&finish), FINISHED);
+    assert!(leader.replica.state.has_no_unfinished_transactions());
 }
 
 /// Returns the item as an eventually consistent read sees it, formatted as text.

@@ -172,7 +172,7 @@ fn node_lists_a_prepared_transaction_as_unfinished_until_it_is_aborted() {
             Prepare { transaction, home: ItemLocation { table, position: Token(0).start() }, writes, request: None };
         submit(&node, table, prepare.into()).await.unwrap();
         assert_eq!(node.unfinished_transactions(), cluster.partitions(table));
-        submit(&node, table, Finish { transaction, committed: None }.into()).await.unwrap();
+        submit(&node, table, Finish::of(transaction, None).into()).await.unwrap();
         assert_eq!(node.unfinished_transactions(), []);
     });
 }

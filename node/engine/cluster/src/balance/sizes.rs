@@ -20,7 +20,7 @@ pub(crate) type Sizes = BTreeMap<PartitionId, Arc<Measured>>;
 /// The disk space of one replica, in bytes after compression.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct StoredSize {
-    /// The tombstones and the expiry index.
+    /// The tombstones, the expiry index and the request tokens.
     pub auxiliary_bytes: u64,
     pub log_bytes: u64,
     /// The part of `log_bytes` that belongs to streams.

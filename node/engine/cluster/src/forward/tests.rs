@@ -25,7 +25,7 @@ fn node_over_memory_budget_accepts_only_commands_that_complete_a_transaction() {
 
         let in_flight = handler.handle(NodeId(2), read.clone());
         assert_eq!(ask(read.clone()).await, Err(Refusal::Overloaded));
-        let finish = Finish { transaction: Default::default(), committed: None };
+        let finish = Finish::of(Default::default(), None);
         assert_ne!(ask(message(partition, finish.into())).await, Err(Refusal::Overloaded));
         in_flight.await.unwrap();
         ask(read).await.unwrap();

@@ -14,7 +14,6 @@ async fn remote_table(cluster: &mut TestCluster) -> (Arc<Node>, TableId) {
     cluster.admit(&[2, 3, 4]).await;
     let table = cluster.catalog_only_table(spec("t"), 1).await.id;
     cluster.catalog_only_table(spec("other"), 1).await;
-    cluster.change(Change::CreateSystemTable { table: SystemTable::RequestTokens, avoid: vec![NodeId(1)] }).await;
     cluster.add(&[5]).await;
     cluster.network.set_watch_delivery(5, Delivery::Late(ms(300)));
     sleep(3 * SECOND).await;
@@ -327,8 +326,8 @@ fn full_disks_reject_new_puts_but_allow_deletes_and_storing_client_request_token
             submit(&node, table, Delete { key: key("a"), options: Default::default() }.into()).await,
             Ok(Reply::Done)
         );
-        let tokens = node.catalog().system_table(SystemTable::RequestTokens).unwrap().id;
-        assert_eq!(submit(&node, tokens, write("a")).await, Ok(Reply::Done));
+        let claims = stator_commands::transactions::ClaimTokens { claims: Vec::new() };
+        assert_eq!(submit(&node, table, claims.into()).await, Ok(Reply::Done));
     });
 }
 

@@ -148,5 +148,5 @@ async fn one_transaction_over_memory_budget_completes_while_others_are_refused()
     let mut admits = |command: Command| is_admitted(&node, &shared, &mut evaluation, command);
     assert!(admits(part(1, "a")) && admits(part(1, "b")));
     assert!(!admits(part(2, "c")));
-    assert!(admits(Finish { transaction: id(1), committed: Some(start_ts.next(start_ts.wall_ms + 1_000, 0)) }.into()));
+    assert!(admits(Finish::of(id(1), Some(start_ts.next(start_ts.wall_ms + 1_000, 0))).into()));
 }

@@ -256,7 +256,9 @@ fn described(id: PartitionId) -> Arc<PartitionDescription> {
 fn default_reply(partition: char, command: &Command) -> (String, Reply) {
     let all = |writes: &[TransactionWrite]| writes.iter().map(written).collect();
     let (step, reply) = match command {
-        Command::Put(_) => return ("claim".to_owned(), Reply::Written(WriteReply::default())),
+        Command::ClaimTokens(tokens) => {
+            return ("claim".to_owned(), Reply::TokensClaimed(vec![Ok(false); tokens.claims.len()]));
+        }
         Command::Prepare(prepare) => (
             "prepare",
             Reply::Prepared(PrepareResult { timestamp: prepared_in(partition), written: all(&prepare.writes) }),
@@ -270,7 +272,12 @@ fn default_reply(partition: char, command: &Command) -> (String, Reply) {
             Reply::Decided(Decision::Committed(CommitRecord { timestamp: COMMITTED, participants: Vec::new() })),
         ),
         Command::Finish(finish) => {
-            let step = finish.committed.map_or("drop", |at| if at == COMMITTED { "finish" } else { "misdate" });
+            let step = finish
+                .transactions
+                .values()
+                .flatten()
+                .next()
+                .map_or("drop", |at| if *at == COMMITTED { "finish" } else { "misdate" });
             (step, Reply::Finished(FinishResult { has_more: false }))
         }
         Command::Forget(_) => ("forget", Reply::Done),

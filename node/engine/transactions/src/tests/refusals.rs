@@ -11,7 +11,6 @@ use stator_catalog::CatalogRefusal;
 use stator_cluster::ChangeError;
 use stator_commands::{
     Command, Refusal, Reply,
-    items::WriteReply,
     transactions::{
         CancellationReason::{CollectionFull, Conflict, ProvisionedThroughputExceeded, Throttled},
         CommitRecord, Decision, DuplicateRequest, Finish, Forget, TransactionId,
@@ -44,13 +43,15 @@ async fn throttled_single_partition_transaction_is_cancelled_while_other_errors_
 #[tokio::test(start_paused = true)]
 async fn transaction_has_no_effect_if_its_request_token_cannot_be_recorded() {
     for (layout, trace) in [("aa", "claim > reply"), (LAYOUT, "claim, prepare b, prepare c > drop b, drop c > reply")] {
-        for (refusal, expected) in [
-            (Refusal::ConditionFailed { old_item: None }, Refusal::TokenMismatch),
-            (Refusal::NoSuchTable, unavailable()),
-            (Refusal::DeadlinePassed, Refusal::DeadlinePassed),
-            (DISK_FULL, DISK_FULL),
+        for (outcome, expected) in [
+            (Ok(vec![Err(Refusal::TokenMismatch)]), Refusal::TokenMismatch),
+            (Ok(vec![Err(Refusal::NoSuchTable)]), Refusal::NoSuchTable),
+            (Ok(Vec::new()), unavailable()),
+            (Err(Refusal::NoSuchTable), unavailable()),
+            (Err(Refusal::DeadlinePassed), unavailable()),
+            (Err(DISK_FULL), DISK_FULL),
         ] {
-            let partitions = FakePartitions::new().refuses("claim", refusal);
+            let partitions = FakePartitions::new().script("claim", Behavior::Answer(outcome.map(Reply::TokensClaimed)));
             assert_eq!(partitions.write(&deletes(layout), request()).await, (Err(expected), trace.to_owned()));
         }
     }
@@ -209,7 +210,7 @@ async fn retry_of_a_committed_transaction_releases_its_own_locks_and_completes_t
         let (partitions, trace) = (repeating(unfinished.clone()), format!("{before} > finish b, finish c > reply"));
         assert_eq!(partitions.write(&writes, request()).await, (repeated, format!("{trace} > forget a")));
         let command = |name| partitions.sent(name).remove(0).command;
-        assert_eq!(command("finish"), Command::from(Finish { transaction: first, committed: Some(COMMITTED) }));
+        assert_eq!(command("finish"), Command::from(Finish::of(first, Some(COMMITTED))));
         assert_eq!(command("forget"), Command::from(Forget { transactions: vec![first] }));
 
         let failing = repeating(unfinished.clone()).refuses("finish c", unavailable());
@@ -250,8 +251,7 @@ async fn transaction_with_request_token_is_not_cancelled_if_an_earlier_attempt_m
 
 #[tokio::test(start_paused = true)]
 async fn throttled_transaction_is_cancelled_on_first_attempt_but_gets_retryable_error_on_retry() {
-    let retried =
-        || FakePartitions::new().answers("claim", Reply::Written(WriteReply { old_bytes: 1, ..WriteReply::default() }));
+    let retried = || FakePartitions::new().answers("claim", Reply::TokensClaimed(vec![Ok(true)]));
     for (layout, step, items) in [("a", "write a", "x"), ("ab", "decide a", "x."), ("ab", "prepare b", ".x")] {
         let writes = deletes(layout);
         let first = FakePartitions::new().refuses(step, throttled());
@@ -269,8 +269,8 @@ async fn throttled_transaction_is_cancelled_on_first_attempt_but_gets_retryable_
 
 #[tokio::test(start_paused = true)]
 async fn transaction_on_a_deleted_table_keeps_its_request_token_reserved_if_it_is_a_retry() {
-    for (old_bytes, end) in [(0, "claim > reply"), (1, "reply")] {
-        let claimed = Reply::Written(WriteReply { old_bytes, ..WriteReply::default() });
+    for (is_retry, end) in [(false, "claim > reply"), (true, "reply")] {
+        let claimed = Reply::TokensClaimed(vec![Ok(is_retry)]);
         let partitions = FakePartitions::new().answers("claim", claimed).refuses("decide a", Refusal::NoSuchTable);
         let trace = format!("claim, prepare c > decide a > drop c > {end}");
         assert_eq!(partitions.write(&deletes("ac"), request()).await, (Err(Refusal::NoSuchTable), trace));

@@ -3,16 +3,18 @@
 
 use super::{
     FakePartitions, deletes,
-    partitions::{Behavior, CLIENT_TIMEOUT, NOW_MS, SentCommand, at, prepared_in},
+    partitions::{Behavior, CLIENT_TIMEOUT, SentCommand, at, prepared_in},
     request, unavailable, written,
 };
+use crate::batcher::SHARES_MAX;
+use futures::future::join_all;
 use stator_catalog::SystemTable;
 use stator_cluster::known_system_table;
 use stator_commands::{
     Command, Refusal, Reply,
     transactions::{
-        Decide, FORGET_AT_ONCE_MAX, FinishResult, Forget, ItemLocation, LocatedWrite, Prepare, PreparedParticipants,
-        TransactOne, TransactionId, TransactionWrite, Verdict,
+        ClaimTokens, Decide, FORGET_AT_ONCE_MAX, FinishResult, Forget, ItemLocation, LocatedWrite, Prepare,
+        PreparedParticipants, TransactOne, TransactionId, TransactionWrite, Verdict,
     },
 };
 use stator_expression::{Condition, Kind, Placeholders};
@@ -50,11 +52,12 @@ async fn single_partition_transaction_records_its_request_token_before_writing()
         assert_eq!(partitions.write(&writes, request.clone()).await, (written(&writes), trace.to_owned()));
         let one = TransactOne { writes: of(&writes, &[0, 1, 2]), request: request.clone(), others: None };
         assert_eq!(commands(&partitions, "write"), [one.into()]);
-        let Some(put) = request.map(|request| request.claim(None, NOW_MS)) else { continue };
+        let Some(request) = request else { continue };
         let table = known_system_table(&*partitions.cluster(), SystemTable::RequestTokens)
             .expect("the claim should have created the request token table");
         let claim = partitions.sent("claim").remove(0);
-        assert_eq!((claim.location, claim.command), (ItemLocation { table, position: put.key.position() }, put.into()));
+        let Command::ClaimTokens(ClaimTokens { claims }) = claim.command else { panic!("expected a claim") };
+        assert_eq!((claim.location.table, &claims[0].request, claims[0].tables), (table, &request, None));
     }
 }
 
@@ -78,7 +81,7 @@ async fn first_partition_of_a_transaction_commits_in_one_step_after_all_others_h
         let decide = TransactOne { writes: of(&writes, &[0, 3]), request: request(), others: Some(elsewhere) };
         assert_eq!(commands(&partitions, "decide"), [decide.into()]);
         let is_same_transaction =
-            |command: &Command| matches!(command, Command::Finish(finish) if finish.transaction == transaction);
+            |command: &Command| matches!(command, Command::Finish(it) if it.transactions.keys().eq([&transaction]));
         assert!(commands(&partitions, "finish").iter().all(is_same_transaction));
         assert_eq!(commands(&partitions, "forget"), [Forget { transactions: vec![transaction] }.into()]);
     }
@@ -168,6 +171,29 @@ async fn commit_is_resent_to_an_overloaded_partition_with_delays_until_it_times_
         (0..2_000).fold(FakePartitions::new(), |partitions, _| partitions.refuses("finish b", Refusal::Overloaded));
     assert_eq!(partitions.write(&deletes("ab"), None).await.0, Err(Refusal::DeadlinePassed));
     assert!((100..1_000).contains(&partitions.sent("finish").len()) && partitions.sent("forget").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_transactions_share_their_claims_and_finishes_but_get_their_own_results() {
+    let results = vec![Ok(false), Err(Refusal::TokenMismatch), Ok(false)];
+    let (partitions, writes) = (FakePartitions::new().answers("claim", Reply::TokensClaimed(results)), deletes("ab"));
+    let coordinator = partitions.coordinator();
+    let outcomes = join_all((0..3).map(|_| coordinator.write(writes.clone(), request(), partitions.deadline()))).await;
+    assert_eq!(outcomes, [written(&writes), Err(Refusal::TokenMismatch), written(&writes)]);
+    let trace = "claim, prepare b, prepare b, prepare b > decide a, decide a, drop b > finish b > forget a";
+    assert_eq!(partitions.take_trace().await, trace);
+    assert!(matches!(&commands(&partitions, "finish")[..], [Command::Finish(it)] if it.transactions.len() == 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_claims_than_fit_in_one_command_are_all_sent_and_a_split_sends_each_alone() {
+    let retired = FakePartitions::new().refuses("claim", Refusal::Retired { successors: Vec::new() });
+    for (partitions, count, sent) in [(FakePartitions::new(), SHARES_MAX + 1, 2), (retired, 3, 4)] {
+        let (coordinator, writes) = (partitions.coordinator(), deletes("a"));
+        let all = (0..count).map(|_| coordinator.write(writes.clone(), request(), partitions.deadline()));
+        assert_eq!(join_all(all).await, vec![written(&writes); count]);
+        assert_eq!(partitions.sent("claim").len(), sent);
+    }
 }
 
 #[tokio::test(start_paused = true)]

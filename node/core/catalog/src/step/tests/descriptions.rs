@@ -272,7 +272,7 @@ fn system_tables_are_created_once_and_hidden_from_clients() {
     let create = |table| Change::CreateSystemTable { table, avoid: vec![NodeId(2)] };
     for (table, has_range, expires) in [
         (SystemTable::FunctionCode, true, false),
-        (SystemTable::RequestTokens, false, true),
+        (SystemTable::RequestTokens, false, false),
         (SystemTable::FunctionLogs, true, true),
         (SystemTable::AttributeLists, false, false),
     ] {

@@ -153,7 +153,7 @@ fn partition_that_blocks_new_writes_reports_drained_only_after_its_transactions_
     assert!(!send_write(&mut leader, fence), "an in-flight intent should prevent draining");
     assert!(!send_write(&mut leader, fence), "an applied intent should prevent draining");
     let committed = Some(leader.replica.state.last_timestamp());
-    leader.write(&Finish { transaction, committed }.into()).expect("a fence should let transactions finish");
+    leader.write(&Finish::of(transaction, committed).into()).expect("a fence should let transactions finish");
     assert!(send_write(&mut leader, fence));
     assert_eq!(ask(&leader, helpers::next_for(helpers::ONE)).items.len(), 1);
 }
@@ -171,7 +171,7 @@ fn prepared_transaction_can_finish_after_new_writes_are_permanently_blocked() {
         assert!(!send_write(&mut leader, fence), "an open transaction should prevent draining");
     }
     let committed = Some(leader.replica.state.last_timestamp());
-    leader.write(&Finish { transaction, committed }.into()).expect("a fence should let transactions finish");
+    leader.write(&Finish::of(transaction, committed).into()).expect("a fence should let transactions finish");
     assert!(send_write(&mut leader, fence));
     assert!(changes_nothing(&mut leader, fence));
     assert_eq!(run_check(&leader.replica).findings, Vec::<String>::new());

@@ -51,11 +51,11 @@ fn successors_finish_the_intents_and_know_the_decisions_of_their_sources() {
     source.write(&commit(1, Timestamp::MIN, None)).unwrap();
     source.write(&abort(2)).unwrap();
     let intents = |leader: &Leader| leader.replica.state.parts.transactions.intents_of(id(1)).count();
-    let finish = Finish { transaction: id(1), committed: Some(Timestamp { wall_ms: 2_000, counter: 0, node: 1 }) };
+    let finish = Finish::of(id(1), Some(Timestamp { wall_ms: 2_000, counter: 0, node: 1 }));
 
     let [mut left, mut right] = split(&mut source, MIDDLE);
     assert_eq!((intents(&left), intents(&right)), (1, 1));
-    send_write(&mut left, finish);
+    send_write(&mut left, finish.clone());
     send_write(&mut left, Forget { transactions: vec![id(1)] });
     let mut merged = merge(&mut left, &mut right);
     let transactions = &merged.replica.state.parts.transactions;

@@ -171,15 +171,6 @@ fn system_table_cannot_be_found_or_deleted_by_name() {
 }
 
 #[test]
-fn system_table_for_client_request_tokens_is_created_with_ttl_enabled() {
-    let mut catalog = cluster(1);
-    done(&mut catalog, Change::CreateSystemTable { table: SystemTable::RequestTokens, avoid: Vec::new() });
-    let table = catalog.system_table(SystemTable::RequestTokens).expect("the system table exists").clone();
-    assert_eq!((table.version, table.expiry_attribute()), (1, Some(SystemTable::EXPIRES)));
-    assert_eq!(table.key.range, None);
-}
-
-#[test]
 fn function_logs_table_has_ttl_but_messages_table_does_not() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::CreateSystemTable { table: SystemTable::FunctionLogs, avoid: Vec::new() });
