@@ -281,6 +281,11 @@ impl Command {
         self.is_client_write() || matches!(self, Command::WriteEntity(_) | Command::Receive(_))
     }
 
+    /// Returns whether the partition may hold the command until it has something to return.
+    pub fn is_long_poll(&self) -> bool {
+        matches!(self, Command::ReadShard(_) | Command::WaitForMessage(_) | Command::WaitForLog(_))
+    }
+
     /// Returns whether this is a client's write of items.
     pub fn is_client_write(&self) -> bool {
         matches!(

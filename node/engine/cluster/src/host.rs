@@ -10,7 +10,7 @@ use crate::{
 };
 use parking_lot::RwLock;
 use stator_capacity::insights::Contributor;
-use stator_commands::{Command, Refusal, Reply};
+use stator_commands::{Refusal, Reply};
 use stator_consensus::Group;
 use stator_environment::{DiskError, InFlight, RaftLog};
 use stator_item::{NodeId, PartitionId, TableId};
@@ -113,9 +113,7 @@ impl Host {
     pub async fn submit(&self, replica: &Replica, request: Request) -> Result<Reply, Refusal> {
         let accessed = self.contributors.accessed_keys(replica.table_id(), &request.command);
         // Long polls do not count as in-flight requests, because they mostly wait.
-        let is_long_poll =
-            matches!(*request.command, Command::ReadShard(_) | Command::WaitForMessage(_) | Command::WaitForLog(_));
-        let _in_flight = (!is_long_poll).then(|| self.requests.begin());
+        let _in_flight = (!request.command.is_long_poll()).then(|| self.requests.begin());
         let deadline = request.deadline;
         let outcome = replica.submit(request).await;
         if let Err(Refusal::Retired { successors }) = &outcome {

@@ -5,6 +5,7 @@
 
 mod command_ids;
 mod direct;
+mod leader_probes;
 mod target;
 
 pub use direct::DirectRoute;
@@ -48,6 +49,7 @@ pub(crate) struct Router {
     pub forwarder: Forwarder,
     successors: target::KnownSuccessors,
     command_ids: command_ids::CommandIds,
+    probes: leader_probes::RecentProbes,
 }
 
 /// The state that all attempts of one command share.
@@ -89,9 +91,9 @@ impl Router {
     pub fn new(host: Arc<Host>, metrics: Arc<Metrics>) -> Router {
         let client = host.client.clone();
         let forwarder = Forwarder::new(client.network.clone(), client.environment.clone());
-        let (leaders, start_ts_clock, successors) = Default::default();
+        let (leaders, start_ts_clock, successors, probes) = Default::default();
         let command_ids = command_ids::CommandIds::new(&*client.environment.random);
-        Router { host, client, metrics, leaders, start_ts_clock, forwarder, successors, command_ids }
+        Router { host, client, metrics, leaders, start_ts_clock, forwarder, successors, command_ids, probes }
     }
 
     fn elapsed(&self) -> Duration {
@@ -170,10 +172,8 @@ impl Router {
                     // The failed attempt may still have been applied.
                     attempts.latest = Attempt::Repeated;
                     let own = self.host.replica(partition.id).and_then(|own| own.leadership().leader);
-                    self.set_cached_leader(
-                        partition.id,
-                        own.map(|(_, leader)| leader).filter(|leader| *leader != node),
-                    );
+                    let known = own.map(|(_, leader)| leader).or_else(|| self.cached_leader(&partition, true));
+                    self.set_cached_leader(partition.id, known.filter(|leader| *leader != node));
                 }
                 // Do not return a backpressure error: the caller would take it to mean "not applied", but an earlier
                 // attempt may have been applied, or may still be. Retry until the partition returns the command's final
@@ -334,10 +334,17 @@ impl Router {
         }
         self.metrics.forwarded.inc();
         let forwarded = Forwarded { partition: partition.id, request };
+        let leader_changed = async {
+            if self.host.replica(partition.id).is_none() && !command.is_long_poll() {
+                Box::pin(self.probe_for_leader(partition, node, &forwarded.request)).await;
+            } else {
+                self.wait_for_other_leader(partition.id, Some(node)).await;
+            }
+        };
         tokio::select! {
             biased;
             outcome = self.forwarder.forward(node, &forwarded, left, total_left) => outcome,
-            _ = self.wait_for_other_leader(partition.id, Some(node)) => {
+            () = leader_changed => {
                 Err(Refusal::Unavailable("the partition's leader changed during the attempt".to_owned()))
             }
         }

@@ -400,6 +400,28 @@ fn write_is_resent_to_new_leader_and_flagged_as_a_retry_after_leader_change() {
 }
 
 #[test]
+fn writes_through_a_node_without_a_replica_resume_within_a_second_after_the_leader_is_isolated() {
+    for idle in [Duration::ZERO, 60 * SECOND] {
+        run_test(async |cluster| {
+            cluster.add(&[1, 2, 3]).await;
+            let table = cluster.table(spec("t"), 1).await;
+            cluster.move_leader(cluster.partitions(table)[0], 3).await;
+            cluster.add(&[4]).await;
+            let node = cluster.node(4);
+            submit(&node, table, write("a")).await.unwrap();
+            sleep(idle).await;
+            cluster.network.isolate(3);
+            cluster.network.take(Some);
+            let isolated_at = cluster.network.clock.elapsed();
+            futures::future::try_join_all((0..20).map(|_| submit(&node, table, write("b")))).await.unwrap();
+            let outage = cluster.network.clock.elapsed() - isolated_at;
+            let probes = cluster.network.take(|call| matches!(call.payload, Payload::Probe).then_some(())).len();
+            assert!(outage < SECOND && probes <= 12, "{outage:?} and {probes} probes after {idle:?}");
+        });
+    }
+}
+
+#[test]
 fn command_waits_until_the_only_replica_is_open() {
     run_test(async |cluster| {
         cluster.add(&[1]).await;

@@ -23,6 +23,8 @@ pub(crate) struct Call {
 pub(crate) enum Payload {
     Catalog(Message),
     Forward(Forwarded),
+    /// A forwarded command that only looks for a leader. Scripts do not apply to it.
+    Probe,
     Raft,
 }
 
@@ -114,7 +116,12 @@ impl ScriptedLinks {
         let environment = environment(self.clock.clone());
         let payload = match service {
             Service::Catalog => Payload::Catalog(decode(body).unwrap()),
-            Service::Forward => Payload::Forward(forward::decode(body, &environment).unwrap()),
+            Service::Forward => {
+                let sent = forward::decode(body, &environment).unwrap();
+                let is_brief = sent.request.deadline <= self.clock.elapsed() + ms(200);
+                let is_probe = is_brief && matches!(*sent.request.command, Command::GetLatestStartTs(_));
+                if is_probe { Payload::Probe } else { Payload::Forward(sent) }
+            }
             _ => Payload::Raft,
         };
         let call = Call { from: from.0, to: to.0, at: self.clock.elapsed(), payload };
