@@ -6,7 +6,7 @@ use rustix::{
 };
 use std::{
     fs, io,
-    os::fd::AsFd,
+    os::{fd::AsFd, unix::fs::OpenOptionsExt},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -32,6 +32,12 @@ pub fn kill_on_parent_exit() -> io::Result<()> {
 /// same user also lose access to this one's memory and environment.
 pub fn disable_piped_core_dumps() -> io::Result<()> {
     Ok(process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+/// Opens a file for writes that bypass the page cache. Their offsets, lengths and memory must be aligned to the disk's
+/// blocks, or they fail with `EINVAL`. Many file systems refuse this.
+pub fn open_for_direct_writes(path: &Path) -> io::Result<fs::File> {
+    fs::OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
 pub fn disable_transparent_huge_pages() -> io::Result<()> {

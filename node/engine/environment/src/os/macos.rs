@@ -40,6 +40,11 @@ pub fn disable_piped_core_dumps() -> io::Result<()> {
     Ok(())
 }
 
+/// macOS has no `O_DIRECT`.
+pub fn open_for_direct_writes(_path: &Path) -> io::Result<std::fs::File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// macOS has no transparent huge pages.
 pub fn disable_transparent_huge_pages() -> io::Result<()> {
     Ok(())

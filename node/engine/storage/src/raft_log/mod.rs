@@ -11,6 +11,7 @@
 //! raft-log 0.4 allows neither. raft-engine 0.4 allows both, but stores only messages of protobuf 2, and has had no
 //! release since April 2024.
 
+mod appender;
 mod file_worker;
 mod frame;
 #[cfg(feature = "fuzz")]

@@ -4,6 +4,7 @@
 //! A file gets its final name only after its header is durable, so a `.log` file with an invalid header is corrupt.
 
 use super::{
+    appender::BLOCK_BYTES,
     frame::{SEGMENT_HEADER_BYTES, SegmentHeader},
     marker::Marker,
 };
@@ -35,12 +36,12 @@ pub(crate) fn prepare(directory: &Path, capacity: u64) -> Result<PreparedSegment
     Ok(PreparedSegment { file, capacity })
 }
 
-/// Turns the preallocated file into a segment of at least `capacity` bytes. Writes `header` with `reserved_bytes`
-/// filled in, and renames the file.
+/// Turns the preallocated file into a segment of at least `capacity` bytes. Fills in `reserved_bytes`, writes
+/// `header`, and renames the file.
 pub(crate) fn activate(
     directory: &Path,
     prepared: &PreparedSegment,
-    mut header: SegmentHeader,
+    header: &mut SegmentHeader,
     capacity: u64,
 ) -> Result<PathBuf, DiskError> {
     let path = path(directory, header.number);
@@ -158,7 +159,7 @@ pub(crate) fn path(directory: &Path, number: u32) -> PathBuf {
 /// Preallocates `capacity` bytes. Does nothing on file systems without `fallocate`, where the file grows with each
 /// write.
 fn reserve(file: &File, capacity: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, capacity) {
+    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, capacity.next_multiple_of(BLOCK_BYTES as u64)) {
         Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),
         other => other.map_err(io::Error::from),
     }

@@ -384,7 +384,7 @@ fn open_without_sync(directory: &Path) -> FileLog {
     let mut writer = Writer::start(Arc::clone(&shared), directory, &small(), recovered).expect("start the writer");
     // `/dev/null` accepts all writes, but syncing it fails.
     let device = fs::OpenOptions::new().write(true).open("/dev/null").expect("open /dev/null");
-    writer.active.file = Arc::new(device);
+    (writer.active.appender.file, writer.active.appender.direct) = (Arc::new(device), None);
     FileLog::run(shared, writer).expect("start the writer thread")
 }
 

@@ -6,6 +6,7 @@
 
 use super::{
     QueuedRecord, Shared,
+    appender::Appender,
     file_worker::FileWorker,
     frame::{self, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader},
     index::{EntryRun, Segment},
@@ -23,8 +24,6 @@ use stator_encryption::{Encryption, FileCipher, KeyId};
 use stator_environment::{DiskError, Random, SystemRandom};
 use stator_item::ReplicaId;
 use std::{
-    fs::File,
-    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -71,9 +70,8 @@ pub(super) struct Writer {
 /// The segment that is being written.
 pub(super) struct ActiveSegment {
     pub number: u32,
-    pub file: Arc<File>,
+    pub appender: Appender,
     pub cipher: Option<Arc<FileCipher>>,
-    offset: u64,
     capacity: u64,
 }
 
@@ -105,7 +103,8 @@ impl Writer {
             .map_err(|error| crate::error::file_error("start the Raft log's file worker thread", directory, &error))?;
         shared.state.lock().index = index;
         let segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        let active = start_segment(&shared, directory, &mut file_worker, &settings.encryption, header, segment_bytes)?;
+        let format = (&settings.encryption, settings.durability);
+        let active = start_segment(&shared, directory, &mut file_worker, format, header, segment_bytes)?;
         drop_empty(&shared, &file_worker, active.number);
         Ok(Writer {
             shared,
@@ -193,28 +192,28 @@ impl Writer {
         let entries = self.encode(batch);
         if batch.iter().any(|queued| queued.refused.is_none()) {
             let frame_bytes = frame::sealed_bytes(&self.buffer) as u64;
-            if self.active.offset + frame_bytes > self.active.capacity {
+            if self.active.appender.offset() + frame_bytes > self.active.capacity {
                 self.roll_over(frame_bytes)?;
             }
             if let Some(cipher) = &self.active.cipher {
-                cipher.apply(self.active.offset + FRAME_HEADER_BYTES as u64, &mut self.buffer[FRAME_HEADER_BYTES..]);
+                let body_offset = self.active.appender.offset() + FRAME_HEADER_BYTES as u64;
+                cipher.apply(body_offset, &mut self.buffer[FRAME_HEADER_BYTES..]);
             }
             frame::seal(&mut self.buffer, self.salt, self.batch, self.synced);
-            let wrote = self.active.file.write_all_at(&self.buffer, self.active.offset);
-            wrote.map_err(|error| io_error("write the Raft log", &error))?;
+            let started = Instant::now();
+            self.active.appender.append(&self.buffer).map_err(|error| io_error("write the Raft log", &error))?;
             self.batch += 1;
             if self.durability == Durability::Strict || batch.iter().any(must_be_synced) {
-                self.sync()?;
+                self.sync_since(started)?;
             }
         }
-        let body_at = self.active.offset as usize;
+        let frame_at = self.active.appender.offset() as usize - self.buffer.len();
         let entries: Vec<Location> =
-            entries.into_iter().map(|(at, bytes)| location(self.active.number, body_at + at, bytes)).collect();
-        self.active.offset += self.buffer.len() as u64;
+            entries.into_iter().map(|(at, bytes)| location(self.active.number, frame_at + at, bytes)).collect();
         self.update_index(batch, &entries);
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
-        if self.active.offset > self.segment_bytes / 2 {
+        if self.active.appender.offset() > self.segment_bytes / 2 {
             self.file_worker.prepare(self.segment_bytes);
         }
         Ok(())
@@ -241,7 +240,7 @@ impl Writer {
     /// Starts a new segment that has room for a frame of `frame_bytes` bytes.
     pub(super) fn roll_over(&mut self, frame_bytes: u64) -> Result<(), DiskError> {
         self.sync()?;
-        segment::close(&self.active.file, self.active.offset)?;
+        segment::close(&self.active.appender.file, self.active.appender.offset())?;
         let header = SegmentHeader {
             number: self.active.number + 1,
             salt: self.salt,
@@ -250,8 +249,8 @@ impl Writer {
             file_id: None,
         };
         let capacity = self.segment_bytes.max(frame_bytes + SEGMENT_HEADER_BYTES as u64);
-        self.active =
-            start_segment(&self.shared, &self.directory, &mut self.file_worker, &self.encryption, header, capacity)?;
+        let format = (&self.encryption, self.durability);
+        self.active = start_segment(&self.shared, &self.directory, &mut self.file_worker, format, header, capacity)?;
         Ok(())
     }
 
@@ -264,11 +263,15 @@ impl Writer {
 
     /// Makes all written batches durable.
     pub(super) fn sync(&mut self) -> Result<(), DiskError> {
+        self.sync_since(Instant::now())
+    }
+
+    /// Like [`sync`](Writer::sync). The metric counts from `start`, because a direct write already waits for the disk.
+    fn sync_since(&mut self, start: Instant) -> Result<(), DiskError> {
         if self.synced + 1 == self.batch {
             return Ok(());
         }
-        let start = Instant::now();
-        self.active.file.sync_data().map_err(|error| io_error("sync the Raft log", &error))?;
+        self.active.appender.file.sync_data().map_err(|error| io_error("sync the Raft log", &error))?;
         self.shared.metrics.sync_seconds.observe(start.elapsed().as_secs_f64());
         self.synced = self.batch - 1;
         Ok(())
@@ -305,7 +308,7 @@ impl Writer {
         }
         state.queued_bytes = state.queued_bytes.saturating_sub(bytes);
         if let Some(active) = state.index.segments.get_mut(&segment) {
-            active.bytes = self.active.offset;
+            active.bytes = self.active.appender.offset();
             // A later log operation that is still queued may have made these records obsolete before they were written.
             // Keep the segment until that operation is written too.
             active.released_at = active.released_at.max(state.queue.back().map_or(0, |queued| queued.sequence));
@@ -352,21 +355,21 @@ fn start_segment(
     shared: &Shared,
     directory: &Path,
     file_worker: &mut FileWorker,
-    encryption: &Encryption,
+    (encryption, durability): (&Encryption, Durability),
     mut header: SegmentHeader,
     capacity: u64,
 ) -> Result<ActiveSegment, DiskError> {
     let cipher = encryption.create_cipher().map(Arc::new);
     header.file_id = cipher.as_ref().map(|cipher| cipher.id());
     let prepared = file_worker.take_prepared(capacity)?;
-    let path = segment::activate(directory, &prepared, header, capacity)?;
+    let path = segment::activate(directory, &prepared, &mut header, capacity)?;
     let capacity = capacity.max(prepared.capacity);
     let file = Arc::new(prepared.file);
-    let offset = SEGMENT_HEADER_BYTES as u64;
+    let appender = Appender::new(Arc::clone(&file), &path, &header.encode(), capacity, durability);
     let segment =
-        Segment { file: Arc::clone(&file), path, cipher: cipher.clone(), bytes: offset, live_bytes: 0, released_at: 0 };
+        Segment { file, path, cipher: cipher.clone(), bytes: appender.offset(), live_bytes: 0, released_at: 0 };
     shared.state.lock().index.segments.insert(header.number, segment);
-    Ok(ActiveSegment { number: header.number, file, cipher, offset, capacity })
+    Ok(ActiveSegment { number: header.number, appender, cipher, capacity })
 }
 
 /// Deletes the empty segments left by earlier runs that wrote nothing.

@@ -219,7 +219,7 @@ impl Harness {
     fn restart(self) -> Harness {
         let Harness { log, writer, model, written, random, directory, .. } = self;
         let segments = &log.shared.state.lock().index.segments;
-        writer.active.file.write_all_at(&[0xa5; 100], segments[&writer.active.number].bytes).expect("written");
+        writer.active.appender.file.write_all_at(&[0xa5; 100], segments[&writer.active.number].bytes).expect("written");
         drop(writer);
         let files = segment::list(directory.path()).expect("listed");
         assert!(

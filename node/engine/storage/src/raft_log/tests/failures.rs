@@ -186,7 +186,7 @@ fn log_write_queued_behind_a_failed_batch_also_fails() {
     let mut writer =
         Writer::start(Arc::clone(&shared), directory.path(), &settings, recovered).expect("start the writer");
     // The first batch fails when its vote is synced. The second batch needs no sync, but must fail too.
-    writer.active.file = Arc::new(fs::OpenOptions::new().write(true).open("/dev/null").expect("open /dev/null"));
+    writer.active.appender.file = Arc::new(fs::File::create("/dev/null").expect("open /dev/null"));
     let log = FileLog { shared: Arc::clone(&shared), thread: None };
     let (done, result) = waiter();
     log.save_vote(QUIET, Bytes::new(), waiter().0);
