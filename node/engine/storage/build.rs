@@ -1,6 +1,6 @@
 //! Compiles the C++ files against the headers of the RocksDB that `librocksdb-sys` builds.
 
-const SOURCES: [&str; 2] = ["src/rows/encrypted_fs.cc", "src/rows/damage/files.cc"];
+const SOURCES: [&str; 3] = ["src/rows/encrypted_fs.cc", "src/rows/damage/files.cc", "src/rows/partitioner.cc"];
 
 fn main() {
     for source in SOURCES {

@@ -55,6 +55,9 @@ const LAST_KEY: [u8; 32] = [0xff; 32];
 /// Size of an ingested file, unless the disk is small. It equals RocksDB's default for the files that it writes itself.
 const FILE_BYTES: u64 = 64 << 20;
 
+/// The bytes that a write batch needs beside each key and value, with a share of its header.
+const WRITE_OVERHEAD_BYTES: usize = 20;
+
 /// A view that is older than this prevents the compaction of a deleted range, which would only rewrite the rows.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(2);
 
@@ -235,7 +238,13 @@ impl Rows for RocksRows {
 
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError> {
         let database = &*self.database;
-        let mut changes = rocksdb::WriteBatch::default();
+        let bytes = |write: &Write| match write {
+            Write::Put { key, value, .. } => key.len() + value.len(),
+            Write::Delete { key, .. } => key.len(),
+            Write::DeleteRange { range, .. } => 2 * range.start.len(),
+        };
+        let capacity = batch.writes.iter().map(|write| bytes(write) + WRITE_OVERHEAD_BYTES).sum();
+        let mut changes = rocksdb::WriteBatch::with_capacity_bytes(capacity);
         for write in &batch.writes {
             match write {
                 Write::Put { family, key, value } => {

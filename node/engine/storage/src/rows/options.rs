@@ -28,6 +28,19 @@ const COMPACTION_FAIRNESS: i32 = 10;
 const STALL_LIMITS: &str = "max_write_buffer_number=1000;level0_slowdown_writes_trigger=10000;\
     level0_stop_writes_trigger=10000;soft_pending_compaction_bytes_limit=16T;hard_pending_compaction_bytes_limit=16T";
 
+/// Selects the partitioner of `partitioner.cc`.
+const PARTITIONER: &str = "sst_partitioner_factory=StatorChanges";
+/// Change records are appended for each partition, and state rows for each partition and tag, or are overwritten. A
+/// write buffer that remembers its last position for each such prefix inserts them without a search.
+const CHANGES_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.8";
+const STATE_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.9";
+
+// SAFETY: this is the signature in `partitioner.cc`. The function is thread-safe.
+#[allow(unsafe_code)]
+unsafe extern "C" {
+    safe fn stator_register_partitioner();
+}
+
 /// The block cache and write buffer budget that all column families share.
 pub(crate) struct Budget {
     pub cache: Cache,
@@ -114,8 +127,14 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
     // Keep index and filter blocks in the block cache, so that memory usage does not grow with the data.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    stator_register_partitioner();
+    let own = match family {
+        Family::Items => String::new(),
+        Family::Changes => format!("{CHANGES_HINT};{PARTITIONER}"),
+        Family::State => STATE_HINT.to_owned(),
+    };
     let mut options = Options::default()
-        .get_options_from_string(format!("{FLUSH_TRIGGER};{STALL_LIMITS}"))
+        .get_options_from_string(format!("{FLUSH_TRIGGER};{STALL_LIMITS};{own}"))
         .expect("RocksDB should support these options");
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(COMPRESSION);

@@ -61,3 +61,22 @@ fn large_layout_skips_periodic_flushes_until_maintenance_finds_that_the_data_is_
     assert_eq!(*database.layout.lock(), Layout::initial(&settings));
     assert_eq!(database.budget.write_buffers.get_buffer_size(), settings.write_buffer_bytes());
 }
+
+#[test]
+fn compaction_of_change_records_ends_a_file_with_each_large_partition_but_not_with_a_small_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let rows = RocksRows::open(directory.path(), &Settings::default()).unwrap();
+    for (partition, count) in [(1_u64, 6_000_u64), (2, 10), (3, 10), (4, 5_000), (5, 10)] {
+        let mut batch = WriteBatch::default();
+        for sequence in 0..count {
+            batch.put(Family::Changes, [partition, sequence].map(u64::to_be_bytes).concat(), noise(sequence));
+        }
+        rows.write(batch).unwrap();
+    }
+    rows.flush().unwrap();
+    rows.compact(Family::Changes, &KeyRange { start: Bytes::new(), end: None }).unwrap();
+    let files = rows.database.db.live_files().unwrap().into_iter();
+    let mut partitions = Vec::from_iter(files.map(|file| [file.start_key, file.end_key].map(|key| key.unwrap()[7])));
+    partitions.sort_unstable();
+    assert_eq!(partitions, [[1, 1], [2, 4], [5, 5]]);
+}
