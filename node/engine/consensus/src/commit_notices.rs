@@ -8,6 +8,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Maximum delay of a commit notice.
 const WAIT_MAX: Duration = Duration::from_millis(20);
+/// A notice waits this many times the last interval between two rounds. One client's puts go to the nodes at random, so
+/// the next interval is often several times as long.
+const WAIT_INTERVALS: u32 = 8;
 
 /// The latest commit notice for each receiving replica. All times are on the node's monotonic clock.
 pub(crate) struct CommitNotices<N> {
@@ -28,7 +31,8 @@ impl<N> CommitNotices<N> {
 
     pub(crate) fn delay(&mut self, receiver: u64, notice: N, now: Duration) {
         let interval = self.last_entries.map(|(_, interval)| interval).filter(|interval| *interval <= WAIT_MAX);
-        self.due_at.get_or_insert(now + interval.map_or(Duration::ZERO, |interval| WAIT_MAX.min(2 * interval)));
+        self.due_at
+            .get_or_insert(now + interval.map_or(Duration::ZERO, |interval| WAIT_MAX.min(WAIT_INTERVALS * interval)));
         self.waiting.insert(receiver, notice);
     }
 
@@ -71,8 +75,8 @@ mod tests {
     }
 
     #[test]
-    fn commit_notice_waits_for_two_intervals_between_entries_unless_entries_are_rare() {
-        for (interval_ms, due_ms) in [(3, 106), (15, 120), (21, 100)] {
+    fn commit_notice_waits_for_eight_intervals_between_entries_unless_entries_are_rare() {
+        for (interval_ms, due_ms) in [(2, 116), (15, 120), (21, 100)] {
             let mut notices = delayed(interval_ms);
             notices.delay(2, (), 101 * MS);
             assert!(notices.take_due(false, (due_ms - 1) * MS).is_empty(), "{interval_ms}");

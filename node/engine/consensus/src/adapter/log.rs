@@ -169,7 +169,7 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    /// The driver's next round starts the sync.
+    /// On a busy node, the driver's next round starts the sync.
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + Send,
@@ -180,7 +180,10 @@ impl RaftLogStorage<Types> for Log {
         }
         let entries = entries.into_iter().inspect(|entry| self.record_entry(entry.log_id.index));
         self.write(|| self.store.append_deferred(entries, done))?;
-        self.context.node.notify_driver(Event::Written);
+        match self.store.unsynced.is_busy() {
+            true => self.context.node.notify_driver(Event::Written),
+            false => self.store.log.start_sync(),
+        }
         Ok(())
     }
 

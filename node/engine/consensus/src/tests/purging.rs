@@ -193,7 +193,8 @@ fn snapshot_counts_as_installed_only_when_the_receiver_confirms_it() {
 fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
     for fault in ["none", "the receiver loses it", "no room"] {
         run(async {
-            let fixture = leader_sending_snapshot(8, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
+            // The delay keeps the periodic purge from running between two messages with entries.
+            let fixture = leader_sending_snapshot(8, Kind::Chunk, Reaction::AcceptAfter(1_010)).await;
             fixture.first(Kind::Chunk).await;
             write_durably(&fixture, 11).await;
             assert_eq!(purged(&fixture).await, Some(6));
