@@ -91,7 +91,7 @@ pub struct Candidates {
 
 /// A vector that may be near the query.
 pub struct Candidate {
-    /// The vector is at least this far away, with a probability of 97 % or more.
+    /// The vector is at least this far away, with a probability of about 95 %.
     pub distance_min: f64,
     /// The key of the index row, which may have been deleted.
     pub row_key: Vec<u8>,
@@ -183,13 +183,16 @@ impl VectorCodes {
 
     /// Returns each block that overlaps `bounds`, with the positions of its vectors within them.
     fn ranges<'a>(&'a self, (start, end): &'a Bounds) -> impl Iterator<Item = (&'a Block, Range<usize>)> {
-        let blocks = self.blocks.range::<[u8], _>((Bound::Included(self.block_start(start)), Bound::Unbounded));
-        let is_before_end = move |key: &[u8]| end.as_deref().is_none_or(|end| key < end);
-        blocks.take_while(move |(first, _)| is_before_end(first)).map(move |(first, block)| {
+        let first = self.block_start(start);
+        let last = end.as_deref().map_or(Bound::Unbounded, |end| Bound::Included(end.max(first)));
+        let mut blocks = self.blocks.range::<[u8], _>((Bound::Included(first), last)).enumerate().peekable();
+        // Only the first and the last block need their keys, which are rarely in the processor's cache.
+        std::iter::from_fn(move || {
+            let (number, (_, block)) = blocks.next()?;
             let position = |key: &[u8]| block.find(key).unwrap_or_else(|at| at);
-            let (from, count) = (if first < start { position(start) } else { 0 }, block.factors.len());
-            let cut = end.as_deref().filter(|_| count > 0 && !is_before_end(block.key(count - 1)));
-            (block, from..cut.map_or(count, position).max(from))
+            let from = if number == 0 { position(start) } else { 0 };
+            let cut = end.as_deref().filter(|_| blocks.peek().is_none());
+            Some((block, from..cut.map_or(block.factors.len(), position).max(from)))
         })
     }
 
@@ -199,18 +202,21 @@ impl VectorCodes {
         let (query, words) = (self.quantizer.prepare(scan.vector), self.quantizer.words());
         let mut score_max = scan.distance_max.map_or(f32::INFINITY, |distance| query.score_max(distance));
         let mut passed = vec![None; scan.filter.map_or(0, |_| self.labels.len())];
-        let mut may_pass = |label: Option<u16>| {
-            let Some((filter, label)) = scan.filter.zip(label.map(usize::from)) else { return true };
+        let mut may_pass = |label: &Option<u16>| {
+            let Some(filter) = scan.filter else { return true };
+            let Some(label) = label.map(usize::from) else { return true };
             *passed[label].get_or_insert_with(|| filter(&self.labels[label]))
         };
         let (mut found, mut scanned_bytes) = (Vec::new(), 0);
-        for (block, range) in self.ranges(scan.bounds).filter(|(_, range)| !range.is_empty()) {
+        let mut ranges = self.ranges(scan.bounds).filter(|(_, range)| !range.is_empty()).peekable();
+        while let Some((block, range)) = ranges.next() {
+            let next = ranges.peek().map_or(block, |(next, _)| next);
             let codes = block.signs[range.start * words..].chunks_exact(words).zip(&block.factors[range.clone()]);
             for (at, (signs, factors)) in (range.start..).zip(codes) {
-                let score = query.score(signs, factors);
-                if score > score_max || !may_pass(block.labels[at]) {
+                next.prefetch(at, words);
+                let Some(score) = query.score(signs, factors, score_max).filter(|_| may_pass(&block.labels[at])) else {
                     continue;
-                }
+                };
                 found.push((score, block, at));
                 if scan.order == ScanOrder::Key && found.len() == scan.count_max {
                     return Some(finish(found, scan, &query, Some(block.key(at))));
@@ -248,7 +254,26 @@ fn finish(mut found: Vec<Scored<'_>>, scan: &CodeScan<'_>, query: &Query, stoppe
     Candidates { found: found.into_iter().map(candidate).collect(), stopped: stopped.map(Bytes::copy_from_slice) }
 }
 
+/// Starts loading a value into the processor's cache, on x86-64.
+#[inline]
+fn prefetch<T>(_value: *const T) {
+    // SAFETY: every x86-64 processor has SSE, and a prefetch of any address has no effect that a program can see.
+    #[cfg(target_arch = "x86_64")]
+    #[allow(unsafe_code)]
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(_value.cast());
+    }
+}
+
 impl Block {
+    /// Prefetches the start of one code. Blocks are too short for the processor to do that, and a scan that waits for
+    /// memory takes twice as long.
+    #[inline]
+    fn prefetch(&self, at: usize, words: usize) {
+        prefetch(self.signs.as_ptr().wrapping_add(at * words));
+        prefetch(self.factors.as_ptr().wrapping_add(at));
+    }
+
     fn key_start(&self, at: usize) -> usize {
         at.checked_sub(1).map_or(0, |before| self.key_ends[before] as usize)
     }

@@ -9,8 +9,11 @@ use stator_catalog::DistanceFunction;
 use std::f32::consts::FRAC_1_SQRT_2;
 
 const WORD_BITS: usize = u64::BITS as usize;
-/// A lower bound lies this many standard deviations below the estimate, as the paper recommends.
-const DEVIATIONS: f64 = 1.9;
+/// A lower bound lies this many standard deviations below the estimate. The paper's 1.9 reads a fifth more rows, and
+/// with 1.5 the recall for random vectors falls to 0.96.
+const DEVIATIONS: f64 = 1.7;
+/// The same for the first estimate, which uses only the signs of the query.
+const SIGN_DEVIATIONS: f32 = 2.2;
 /// In fewer dimensions than this, neighbours have nearly the same code, so their bounds would all fail together.
 const INDEPENDENT_DIMENSIONS_MIN: usize = 32;
 const DEVIATIONS_IN_FEW_DIMENSIONS: f64 = 4.0;
@@ -47,6 +50,10 @@ pub(super) struct Query {
     planes: Vec<[u64; QUERY_BITS]>,
     /// The weighted number of differing bits at which the inner product is zero.
     midpoint: f32,
+    /// For the first estimate: the number of padded dimensions, the length of each sign, and the bound of the error.
+    dimensions: i32,
+    sign_scale: f32,
+    sign_error: f32,
     weights: Factors,
     constant: f64,
 }
@@ -119,10 +126,18 @@ impl Quantizer {
         let step = rotated.iter().fold(0.0_f32, |largest, value| largest.max(value.abs())) * 2.0 / levels;
         let level = |value: f32| (value / step + levels / 2.0).clamp(0.0, levels - 1.0) as u32;
         let planes = |chunk| std::array::from_fn(|plane| pack(chunk, |value| level(value) >> plane & 1 == 1));
+        let centered = || rotated.iter().map(|value| level(*value) as f32 - (levels - 1.0) / 2.0);
+        let squares: f32 = centered().map(|value| value * value).sum();
+        let sign_scale = squares / centered().map(f32::abs).sum::<f32>();
+        let deviation = (sign_scale * sign_scale * rotated.len() as f32 - squares).max(0.0).sqrt();
+        let midpoint = (levels - 1.0) * rotated.len() as f32 / 2.0;
         Query {
             is_squared,
             planes: rotated.as_chunks().0.iter().map(planes).collect(),
-            midpoint: (levels - 1.0) * rotated.len() as f32 / 2.0,
+            midpoint,
+            dimensions: rotated.len() as i32,
+            sign_scale,
+            sign_error: if vector.len() < INDEPENDENT_DIMENSIONS_MIN { midpoint } else { SIGN_DEVIATIONS * deviation },
             weights: Factors {
                 scale: (weight * f64::from(step)) as f32,
                 error: weight as f32,
@@ -154,8 +169,16 @@ impl Quantizer {
 }
 
 impl Query {
+    /// Returns the score of a code, unless it is above `score_max`. A first estimate, at a quarter of the cost, rules
+    /// out most codes.
     #[inline]
-    pub(super) fn score(&self, signs: &[u64], factors: &Factors) -> f32 {
+    pub(super) fn score(&self, signs: &[u64], factors: &Factors, score_max: f32) -> Option<f32> {
+        let opposite: u32 = signs.iter().zip(&self.planes).map(|(word, [.., signs])| (word ^ signs).count_ones()).sum();
+        // Signs alone exaggerate a correlation, which is safe only for a positive one.
+        let agreeing = (self.dimensions - 2 * opposite as i32).max(0);
+        if self.score_of(self.sign_scale * agreeing as f32 + self.sign_error, factors) > score_max {
+            return None;
+        }
         let mut differing = 0;
         for (word, planes) in signs.iter().zip(&self.planes) {
             let [ones, twos, fours, eights] = planes;
@@ -164,8 +187,14 @@ impl Query {
                 + 4 * (word ^ fours).count_ones()
                 + 8 * (word ^ eights).count_ones();
         }
+        Some(self.score_of(self.midpoint - differing as f32, factors)).filter(|score| *score <= score_max)
+    }
+
+    /// Returns the score of a code whose signs have this inner product with the query's levels.
+    #[inline]
+    fn score_of(&self, product: f32, factors: &Factors) -> f32 {
         let weights = &self.weights;
-        let product = weights.scale * factors.scale * (self.midpoint - differing as f32);
+        let product = weights.scale * factors.scale * product;
         let score = weights.offset * factors.offset - product - weights.error * factors.error;
         // After an overflow nothing is known, so the vector may be at any distance.
         if score.is_finite() { score } else { f32::NEG_INFINITY }
@@ -238,8 +267,9 @@ mod tests {
         for vector in vectors {
             let (query, exact) = (quantizer.prepare(vector), DistanceCalculator::new(function, vector));
             for ((signs, factors), bytes) in &codes {
-                let (score, distance) = (query.score(signs, factors), exact.distance(bytes));
-                count += usize::from(query.distance_min(score) > distance || score > query.score_max(distance));
+                let distance = exact.distance(bytes);
+                let score = query.score(signs, factors, query.score_max(distance));
+                count += usize::from(score.is_none_or(|score| query.distance_min(score) > distance));
             }
         }
         count as f64 / vectors.len().pow(2) as f64
@@ -251,12 +281,12 @@ mod tests {
         (0..80).map(|_| values.by_ref().take(dimensions).map(|value| value * scale).collect()).collect()
     }
 
-    /// A normal error exceeds 1.9 deviations in 2.9 % of all pairs. A much lower share means that the bound is loose.
+    /// A normal error exceeds 1.7 deviations in 4.5 % of all pairs. A much lower share means that the bound is loose.
     #[test]
-    fn bound_fails_for_about_three_percent_of_pairs_in_any_number_of_dimensions() {
+    fn bound_fails_for_about_five_percent_of_pairs_in_any_number_of_dimensions() {
         for (function, dimensions) in FUNCTIONS.into_iter().flat_map(|it| [50, 64, 200, 448].map(|size| (it, size))) {
             let share = violations(function, &uniform(dimensions, 1.0));
-            assert!((0.01..0.05).contains(&share), "{function:?} in {dimensions} dimensions: {share}");
+            assert!((0.02..0.07).contains(&share), "{function:?} in {dimensions} dimensions: {share}");
         }
     }
 
@@ -276,7 +306,7 @@ mod tests {
         for vectors in [sparse.collect(), uniform(100, 3e38), uniform(100, 1e-30), uniform(100, 0.0), mixed] {
             for function in FUNCTIONS {
                 let share = violations(function, &vectors);
-                assert!(share < 0.06, "{function:?} of {:?}: {share}", &vectors[0][..2]);
+                assert!(share < 0.08, "{function:?} of {:?}: {share}", &vectors[0][..2]);
             }
         }
     }
