@@ -61,11 +61,15 @@ TARGETS = {
     "abusive-resources": Section(abusive_resources.abusive_resources, 15, 0),
     "schedule-cost": Section(schedules.schedule_cost, 5, 5),
     "failover": Section(failover.failover, 3, 2),
-    "lone-put": Section(everyday_writes.lone_put, 0.6, 0.3),
+    "false-alarms": Section(failover.false_alarms, 10.2, 0),
+    "mixed-transactions": Section(everyday_writes.mixed_transactions, 0.9, 0.5),
+    "lone-put": Section(everyday_writes.lone_put, 0.9, 0.5),
+    "put-cost": Section(everyday_writes.put_cost, 0.5, 0.5),
     "full-table": Section(everyday_writes.full_table, 6.5, 6.5),
     "update-bytes": Section(everyday_writes.update_bytes, 0.1, 0.1),
     "vector-search": Section(vectors.vector_search, 1.5, 1),
     "large-vector-search": Section(vectors.large_vector_search, 12, 0),
+    "text-vector-search": Section(vectors.text_vector_search, 2.5, 0),
 }
 SECTIONS = DEFAULT | TARGETS
 GROUPS = {"targets": [*TARGETS], "none": []}

@@ -149,6 +149,22 @@ SECTION_ROWS = {
             *peer_rows("The leader is frozen", "frozen", "outage_ms", "{:,.0f} ms", "etcd", "under a second"),
         ],
     ),
+    "false-alarms": (
+        "Ten minutes of puts at the top rate, with backups",
+        [
+            Row("Pauses of 250 ms", "put", "pauses", COUNT),
+            Row("Campaigns after a silence", "put", "campaigns", COUNT, "0"),
+            Row("Changes of a leader, also planned ones", "put", "leader_changes", COUNT),
+        ],
+    ),
+    "mixed-transactions": (
+        "A put, an update and a conditional update, with a request token",
+        peer_rows("Transactions", "transact-mixed", "per_second", RATE, "etcd", "ratio at least 1.1 ×"),
+    ),
+    "put-cost": (
+        "Three nodes, 12 partitions",
+        [Row("CPU time of a put", "put", "cpu_us", "{:,.0f} µs", "ratio at most 0.87 ×", has_ratio=True)],
+    ),
     "lone-put": (
         "One client, three nodes",
         peer_rows("p50 of a put", "put", "p50_ms", "{:.2f} ms", "etcd", "ratio at most 0.85 ×"),
@@ -169,6 +185,7 @@ SECTION_ROWS = {
     ),
     "vector-search": ("100,000 vectors of 256 dimensions", search_rows("ratio at most 5 ×")),
     "large-vector-search": ("A million vectors of 256 dimensions", search_rows()),
+    "text-vector-search": ("20,000 embeddings of sentences, 384 dimensions", search_rows()),
 }
 
 

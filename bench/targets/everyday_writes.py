@@ -1,8 +1,10 @@
-"""Measures the writes that applications make: alone, to a table with all features, and to a large item."""
+"""Measures the writes that applications make: alone, in transactions, to a table with all features, to a large item."""
 
 import base64
 import os
 import time
+from contextlib import ExitStack
+from functools import partial
 
 from .. import generator, servers
 from ..run import alternate
@@ -10,6 +12,7 @@ from ..small_tables import CLUSTERS, ITEMS, loaded
 from .preparation import create_table
 
 PARTITIONS = 3
+TURNS = 8
 FULL_TABLE = "stator-bench-reindexed"
 FULL_TABLE_SECONDS = 120
 LARGE_ITEM_BYTES = 20_000
@@ -18,12 +21,28 @@ SENT_BYTES = "stator_transport_sent_bytes_total"
 STREAM = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}}
 
 
+def _compare(run, workload, options=(), *, with_etcd=True, partitions=PARTITIONS):
+    """All clusters run at once and take short turns, because the speed of a shared machine changes within seconds."""
+    for _ in range(CLUSTERS):
+        with ExitStack() as stack:
+            start = partial(loaded, run, workloads=[workload], partitions=partitions)
+            clusters = [stack.enter_context(start(it, with_etcd=with_etcd and it == "stator")) for it in run.builds]
+            for number in range(TURNS):
+                for measure, etcd in alternate(clusters, number):
+                    for sample in measure([workload], etcd=etcd, options=options, seconds=run.seconds(1), rounds=1):
+                        run.record(sample)
+
+
 def lone_put(run):
-    for number in range(CLUSTERS):
-        for build in alternate([*run.builds], number):
-            with loaded(run, build, ["put"], with_etcd=build == "stator", partitions=PARTITIONS) as (measure, etcd):
-                for sample in measure(["put"], etcd=etcd, options=["--connections", "1"]):
-                    run.record(sample)
+    _compare(run, "put", ["--connections", "1"])
+
+
+def put_cost(run):
+    _compare(run, "put", with_etcd=False, partitions=12)
+
+
+def mixed_transactions(run):
+    _compare(run, "transact-mixed", ["--request-tokens"])
 
 
 def full_table(run):

@@ -10,14 +10,17 @@ import asyncio
 import os
 import random
 import signal
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 
 import aiohttp
 
-from .. import http_client, servers, signed
+from .. import generator, http_client, servers, signed
 from ..run import BenchError, alternate
+from ..small_tables import ITEMS
 from .preparation import create_table
 
 ROUNDS = 9
@@ -28,6 +31,9 @@ TABLE = "orders"
 PARTITIONS = 6
 # The leaders of a new table are still moving to their nodes.
 SETTLE_SECONDS = 1
+PAUSE_SECONDS = 0.25
+LOAD_SECONDS = 600
+PAUSES_PER_BACKUP = 8
 
 
 @contextmanager
@@ -106,3 +112,33 @@ def failover(run):
                 with clusters[name]() as (pid, connect, write):
                     outage = asyncio.run(outage_ms(connect, write, partial(os.kill, pid, signal_number)))
                 run.record_values(name, fault, 1, outage_ms=outage)
+
+
+def false_alarms(run):
+    """Puts at the top rate, beside backups and short pauses of random nodes. No follower should campaign."""
+    flags = ["--log-level", "info,stator_consensus::failover=debug"]
+    with servers.stator(run, "stator", nodes=3, partitions=12, archive=True, flags=flags) as stator:
+        generator.load(run, stator, ["put"], ITEMS)
+        stator.wait_idle()
+        client, stop = stator.cluster.client(), threading.Event()
+        changes = partial(stator.metric, "stator_consensus_leader_changes_total")
+
+        def pause():
+            count = 0
+            while not stop.wait(random.uniform(1, 3)):
+                if count % PAUSES_PER_BACKUP == 0:
+                    client.create_backup(TableName="stator-bench-items", BackupName=f"backup-{count}")
+                pid, count = random.choice(stator.pids), count + 1
+                os.kill(pid, signal.SIGSTOP)
+                time.sleep(PAUSE_SECONDS)
+                os.kill(pid, signal.SIGCONT)
+            return count
+
+        with ThreadPoolExecutor() as pool:
+            before, pauses = changes(), pool.submit(pause)
+            try:
+                (sample,) = generator.measure_with_failures(run, stator, "put", ITEMS, run.seconds(LOAD_SECONDS))
+            finally:
+                stop.set()
+        campaigns = sum(log.read_text().count("silent; campaigning") for log in stator.folder.glob("*.log"))
+        run.record(sample | {"pauses": pauses.result(), "campaigns": campaigns, "leader_changes": changes() - before})

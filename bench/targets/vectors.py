@@ -1,13 +1,14 @@
 """Measures the CPU time and the recall of SearchVectors on one node, beside FAISS's HNSW in this process."""
 
 import asyncio
+import subprocess
 import time
 from contextlib import ExitStack
 
 import numpy
 
 from .. import servers, signed
-from ..run import alternate
+from ..run import ROOT, alternate, data_folder, output_of
 from .preparation import create_table
 
 TABLE, INDEX = "embeddings", "near"
@@ -105,3 +106,12 @@ def vector_search(run):
 
 def large_vector_search(run):
     compare(run, "search", unit_vectors(run.items(1_000_000) + QUERIES * (ROUNDS + 1)), ["stator"], 8_192)
+
+
+def text_vector_search(run):
+    python, count = f"{output_of(ROOT / 'setup/python', 'embeddings')}/bin/python", run.items(20_000)
+    with data_folder() as folder:
+        path = folder / "embeddings.npy"
+        subprocess.run([python, ROOT / "bench/targets/embed.py", str(count + QUERIES * (ROUNDS + 1)), path], check=True)
+        vectors = numpy.load(path)
+    compare(run, "search", vectors, ["stator"], 2_048)

@@ -114,7 +114,7 @@ impl EtcdRequests {
             Call::Get { key, read, .. } => {
                 EtcdRequest::Range(RangeRequest { key: key_of(key), serializable: read == ReadConsistency::Eventual })
             }
-            Call::Transact { keys } => self.transaction(keys),
+            Call::Transact { keys } | Call::TransactMixed { keys } => self.transaction(keys),
             Call::TransactInCollection { collection, sorts } => {
                 self.transaction(sorts.map(|sort| collection * COLLECTION_ITEMS + sort))
             }

@@ -170,6 +170,9 @@ impl DynamoRequests {
                 let puts = [(Table::Items, one, None), (Table::Second, two, None), (Table::Third, three, None)];
                 ("DynamoDB_20120810.TransactWriteItems", self.transaction(puts), ANY_LENGTH)
             }
+            Call::TransactMixed { keys } => {
+                ("DynamoDB_20120810.TransactWriteItems", self.mixed_transaction(keys), ANY_LENGTH)
+            }
             Call::TransactInCollection { collection, sorts } => {
                 let puts = sorts.map(|sort| (Table::Collections, collection, Some(sort)));
                 ("DynamoDB_20120810.TransactWriteItems", self.transaction(puts), ANY_LENGTH)
@@ -254,6 +257,24 @@ impl DynamoRequests {
             out.push('}');
             before = r#",{"Put":"#;
         }
+        self.end_transaction(out)
+    }
+
+    fn mixed_transaction(&mut self, [put, update, conditional]: [u64; TRANSACTION_ITEMS]) -> String {
+        let mut out = String::with_capacity(self.item_bytes + 1_024);
+        out.push_str(r#"{"TransactItems":[{"Put":"#);
+        self.put_into(Table::Items, put, None, &mut out);
+        for (key, condition) in [(update, ""), (conditional, r#""ConditionExpression":"attribute_exists(pk)","#)] {
+            let table = &self.tables.items;
+            let key = format_args!(r#""Key":{{"pk":{{"S":"user{key:012}"}}}}"#);
+            push(&mut out, format_args!(r#"}},{{"Update":{{"TableName":"{table}",{key},{condition}"#));
+            out.push_str(r#""UpdateExpression":"ADD n :one","ExpressionAttributeValues":{":one":{"N":"1"}}}"#);
+        }
+        out.push('}');
+        self.end_transaction(out)
+    }
+
+    fn end_transaction(&mut self, mut out: String) -> String {
         out.push(']');
         if self.request_tokens {
             push(&mut out, format_args!(r#","ClientRequestToken":"{:032x}""#, self.random.random::<u128>()));

@@ -261,6 +261,7 @@ async fn items_have_the_requested_size() {
         (Call::Put { table: Table::Items, key: 7 }, 1, "/Item"),
         (Call::Put { table: Table::Indexed, key: 7 }, 1, "/Item"),
         (Call::Transact { keys: [1, 2, 3] }, 1, "/TransactItems/2/Put/Item"),
+        (Call::TransactMixed { keys: [1, 2, 3] }, 1, "/TransactItems/0/Put/Item"),
         (Call::TransactInCollection { collection: 1, sorts: [1, 2, 3] }, 1, "/TransactItems/2/Put/Item"),
         (Call::PutInCollection { collection: 1, sort: 2 }, 1, "/Item"),
         (Call::BatchWrite { table: Table::Items, first: 3, count: 25 }, 25, "/RequestItems/stator-bench-items"),

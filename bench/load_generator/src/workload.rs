@@ -60,6 +60,8 @@ pub enum Workload {
     ReplicationLatency,
     /// TransactWriteItems with three puts into three tables, and therefore three partitions
     Transact,
+    /// TransactWriteItems with a put, an update and a conditional update of random items of one table
+    TransactMixed,
     /// TransactWriteItems with three puts into one item collection, and therefore one partition
     TransactSinglePartition,
     /// 50 % reads, 50 % updates, with Zipf-distributed keys
@@ -156,6 +158,10 @@ pub enum Call {
     Transact {
         keys: [u64; TRANSACTION_ITEMS],
     },
+    /// A transaction that puts the first item and updates the others, the last one with a condition.
+    TransactMixed {
+        keys: [u64; TRANSACTION_ITEMS],
+    },
     TransactInCollection {
         collection: u64,
         sorts: [u64; TRANSACTION_ITEMS],
@@ -194,6 +200,7 @@ impl Workload {
             Workload::StreamLatency => "stream-latency",
             Workload::ReplicationLatency => "replication-latency",
             Workload::Transact => "transact",
+            Workload::TransactMixed => "transact-mixed",
             Workload::TransactSinglePartition => "transact-single-partition",
             Workload::YcsbA => "ycsb-a",
             Workload::YcsbB => "ycsb-b",
@@ -270,6 +277,13 @@ impl OperationGenerator {
                 // Use three distinct keys, because etcd stores all three tables in one key space.
                 let third = self.items / TRANSACTION_ITEMS as u64;
                 Call::Transact { keys: [0, 1, 2].map(|number| (any + number * third) % self.items) }
+            }
+            Workload::TransactMixed => {
+                // Each key is from its own third of the items, because a transaction cannot name an item twice.
+                let third = self.items / TRANSACTION_ITEMS as u64;
+                Call::TransactMixed {
+                    keys: [0, 1, 2].map(|number| number * third + self.random.random_range(0..third)),
+                }
             }
             Workload::TransactSinglePartition => {
                 let first = self.random.random_range(0..COLLECTION_ITEMS - TRANSACTION_ITEMS as u64 + 1);
@@ -365,7 +379,7 @@ mod tests {
             Call::Put { key, .. } | Call::Get { key, found: Presence::Maybe, .. } => assert!(key < inserts_max),
             Call::Update { key } | Call::Get { key, .. } | Call::Scan { from: key, .. } => assert!(key < ITEMS),
             Call::BatchWrite { first, count, .. } | Call::BatchGet { first, count } => assert!(first + count <= ITEMS),
-            Call::Transact { keys: [one, two, three] } => {
+            Call::Transact { keys: [one, two, three] } | Call::TransactMixed { keys: [one, two, three] } => {
                 assert!(
                     one != two && one != three && two != three,
                     "etcd does not allow duplicate keys in a transaction"
@@ -397,6 +411,7 @@ mod tests {
             (Workload::Search, "Search"),
             (Workload::PutStreamed, "Put"),
             (Workload::Transact, "Transact"),
+            (Workload::TransactMixed, "TransactMixed"),
             (Workload::TransactSinglePartition, "TransactInCollection"),
             (Workload::BatchWrite, "BatchWrite"),
             (Workload::BatchGet, "BatchGet"),
