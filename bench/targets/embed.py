@@ -29,14 +29,17 @@ def sentences(count):
 
 def embed(texts):
     """Returns the mean of each text's token vectors, at length 1, as the model's card describes."""
-    tokenizer = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json"))
-    tokenizer.enable_padding()
+    definition = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json"))
+    # The file would pad every text to 128 tokens.
+    definition.padding = None
+    tokenizer = definition.compile()
     session = onnxruntime.InferenceSession(hf_hub_download(MODEL, "onnx/model.onnx"))
     # Texts of similar length need less padding.
     order, vectors = numpy.argsort([len(text) for text in texts]), []
     for first in range(0, len(texts), BATCH):
-        batch = tokenizer.encode_batch([texts[at] for at in order[first : first + BATCH]])
-        ids, mask = numpy.array([it.ids for it in batch]), numpy.array([it.attention_mask for it in batch])
+        batch = [tokenizer.encode(texts[at]).ids for at in order[first : first + BATCH]]
+        ids = numpy.array([it + [0] * (max(map(len, batch)) - len(it)) for it in batch])
+        mask = numpy.sign(ids)
         tokens = session.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": 0 * ids})[0]
         vectors.extend((tokens * mask[:, :, None]).sum(axis=1))
     vectors = numpy.array(vectors, dtype="float32")[numpy.argsort(order)]
