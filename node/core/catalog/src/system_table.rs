@@ -10,7 +10,7 @@ use stator_item::KeyType;
 pub enum SystemTable {
     /// Lambda function code, keyed by its SHA-256 hash and split into chunks.
     FunctionCode,
-    /// Transactions, keyed by their `ClientRequestToken`. This table has no range key.
+    /// The claims of `ClientRequestToken`s. They are rows of their own kind, so this table has no items.
     RequestTokens,
     /// Lambda function logs: log groups, log streams and batches of log events.
     FunctionLogs,

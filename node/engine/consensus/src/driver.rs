@@ -54,8 +54,8 @@ pub(crate) async fn run_rounds(
         };
         let Some(node) = node.upgrade().filter(|_| count != Some(0)) else { return };
         // A lone write has nothing to wait for. Heartbeats wait in any case, because a tick starts many.
-        let is_write = |event: &Event| !matches!(event, Event::Append(Part { kind: AppendKind::Heartbeat, .. }));
-        if !events.is_empty() && (node.unsynced.is_busy() || !events.iter().all(is_write)) {
+        let is_heartbeat = |event: &Event| matches!(event, Event::Append(Part { kind: AppendKind::Heartbeat, .. }));
+        if !events.is_empty() && (node.unsynced.is_busy() || events.iter().any(is_heartbeat)) {
             // Let the other runnable tasks add their entries first, so that those join this round. An entry passes two
             // of openraft's tasks, and with only one yield a put needs up to 30 % more messages and syncs.
             let yield_twice = async {

@@ -38,7 +38,7 @@ impl Router {
         for member in partition.members.iter().filter(|member| member.node != silent).cycle() {
             environment.sleep(PROBE_INTERVAL).await;
             let mut asked = Some(member.node).filter(|_| self.probes.start(partition.id, self.elapsed()));
-            // A follower may name an old leader, so only the leader's own reply counts.
+            // Ask the member, and then the leader that it names. That may be an old one, so only its own reply counts.
             for _ in 0..2 {
                 let Some(node) = asked.take() else { break };
                 let (command, consistency) = (Arc::new(GetLatestStartTs.into()), Consistency::Strong);
