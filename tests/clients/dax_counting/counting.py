@@ -14,6 +14,9 @@ REQUEST = {
     "UpdateExpression": "ADD n :one",
     "ExpressionAttributeValues": {":one": {"N": "1"}},
 }
+# The client has closed the chosen node before sending the request, which no server can prevent. See
+# findings/dax-client-of-python-fails-a-call-when-its-node-leaves.sh. The tests' counts show that nothing was sent.
+CLOSED_BY_CLIENT = repr(AttributeError("'NoneType' object has no attribute 'get'"))
 calls = []
 ended = False
 
@@ -24,6 +27,8 @@ def count(_):
         try:
             client.update_item(**REQUEST)
         except Exception as refusal:
+            if repr(refusal) == CLOSED_BY_CLIENT:
+                continue
             error = repr(refusal)
             time.sleep(0.02)
         calls.append({"began": began, "ended": time.time(), "error": error})
