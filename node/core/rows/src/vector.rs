@@ -7,9 +7,10 @@
 //! vector indexes".
 
 mod codes;
+mod labels;
 mod quantizer;
 
-pub use codes::{APPROXIMATE_VECTORS_MIN, Candidate, Candidates, CodeScan, ScanOrder, VectorCodes};
+pub use codes::{APPROXIMATE_VECTORS_MIN, Candidate, Candidates, CodeScan, Quantizers, ScanOrder, VectorCodes};
 pub use quantizer::Quantizer;
 
 use crate::access::ReadError;
@@ -22,6 +23,11 @@ const DIMENSION_BYTES: usize = size_of::<f32>();
 
 /// The number of independent partial sums, which lets the compiler use SIMD instructions.
 const LANES: usize = 8;
+
+/// Below this, a cosine distance in 32 bits has fewer than four correct digits.
+const SMALL_COSINE_DISTANCE: f64 = 1e-3;
+/// Rounding leaves less than this between two vectors of the same direction.
+const SAME_DIRECTION_DISTANCE: f64 = 1e-13;
 
 /// Encodes the item's vector for an index entry. Returns `None` if the item has no vector that matches the schema.
 pub(crate) fn encode(schema: &VectorSchema, item: &Item) -> Option<Value> {
@@ -121,10 +127,17 @@ impl<'v> DistanceCalculator<'v> {
                     return 1.0;
                 }
                 let cosine = sum::<Product>(self.vector, vector) / length / self.length;
-                // Round to the vectors' 32-bit precision, so that vectors with the same direction have distance 0.
-                f64::from(1.0 - cosine as f32).clamp(0.0, 2.0)
+                let distance = f64::from(1.0 - cosine as f32).min(2.0);
+                if distance > SMALL_COSINE_DISTANCE { distance } else { self.small_cosine_distance(vector) }
             }
         }
+    }
+
+    /// Computes in 64 bits, because 32 bits cannot order vectors that have a large common offset.
+    fn small_cosine_distance(&self, vector: &[u8]) -> f64 {
+        let length = sum_in::<f64, OthersSquare>(self.vector, vector).sqrt();
+        let distance = 1.0 - sum_in::<f64, Product>(self.vector, vector) / length / self.length;
+        if distance < SAME_DIRECTION_DISTANCE { 0.0 } else { distance }
     }
 }
 
@@ -233,6 +246,13 @@ mod tests {
         assert_eq!(distance(DistanceFunction::Cosine, &one, &[-1.0, 0.0, 0.0, 0.0]), 2.0);
         assert_eq!(distance(DistanceFunction::Euclidean, &one, &tenfold), 9.0);
         assert_eq!(distance(DistanceFunction::DotProduct, &one, &tenfold), -10.0);
+    }
+
+    #[test]
+    fn cosine_distance_is_exact_for_a_large_common_offset_and_zero_for_the_same_direction() {
+        let apart = distance(DistanceFunction::Cosine, &[10_000.0, 0.0], &[10_000.0, 1.0]);
+        assert!((apart / 5e-9 - 1.0).abs() < 1e-6, "{apart}");
+        assert_eq!(distance(DistanceFunction::Cosine, &[1.0, 2.0, 3.0], &[0.1, 0.2, 0.3]), 0.0);
     }
 
     #[test]

@@ -16,8 +16,8 @@ use stator_environment::{FairPool, Holder, Priority, Rows, Share};
 use stator_item::{Bounds, IndexNumber, key};
 use stator_partition::PartitionState;
 use stator_rows::{
-    Direction, FamilyKind, ReadError, RowChange, RowWrites,
-    vector::{self, APPROXIMATE_VECTORS_MIN, Candidates, CodeScan, Quantizer, VectorCodes},
+    Direction, FamilyKind, ReadError, ReadRow, RowChange, RowWrites,
+    vector::{self, APPROXIMATE_VECTORS_MIN, Candidates, CodeScan, Quantizer, Quantizers, VectorCodes},
     visit_until,
 };
 use std::{
@@ -36,8 +36,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The rows that a build reads at once.
 const PAGE_BYTES: usize = 1 << 20;
-/// The center is the median of the first rows, whose order is that of their hashes.
-const SAMPLE_ROWS_MAX: usize = 256;
+/// A center is the median of a sample of this size.
+const SAMPLE_ROWS_MAX: usize = 128;
+/// How often the centers are checked while as many rows change as there are.
+const CHECKS_PER_REPLACEMENT: usize = 8;
+/// After this many retries without memory (ten minutes), a build finds out again how much each vector takes.
+const MEMORY_RETRIES_MAX: usize = 60;
 /// The codes are built again if the vectors are this many times farther from their center than from a new one.
 const SPREAD_RATIO_MAX: f64 = 1.25;
 /// The unit in which codes reserve memory.
@@ -89,13 +93,14 @@ pub(crate) struct ReplicaCodes {
     lacks_memory: AtomicBool,
     /// The memory for each vector when codes last did not fit, so that the next build need not find that out again.
     vector_bytes: AtomicUsize,
+    memory_retries: AtomicUsize,
 }
 
 struct HeldCodes {
     codes: VectorCodes,
     memory: Memory,
     bounds: Bounds,
-    /// The rows that were written since the center was last checked.
+    /// The rows that were written since the centers were last checked.
     changes: usize,
 }
 
@@ -248,44 +253,60 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// Builds the codes, unless they exist and their center still suits the vectors. Returns `None` if that must be
+    /// Builds the codes, unless they exist and their centers still suit the vectors. Returns `None` if that must be
     /// tried again.
     async fn run(&self, mode: SearchMode) -> Option<()> {
         let (shared, own) = (&self.shared, self.shared.vector_codes());
         let mut needs_check = false;
         let exists = own.update(|held| {
-            needs_check = held.changes > held.codes.count() / 2;
-            if needs_check {
-                held.changes = 0;
-            }
+            needs_check = held.changes > held.codes.count() / CHECKS_PER_REPLACEMENT;
             held.memory.resize(held.codes.bytes());
             own.is_complete()
         });
         if exists && !needs_check {
             return Some(());
         }
-        let (schema, bounds, count) = {
+        let (schema, bounds, has_hash_key) = {
             let state = shared.state.read();
-            (schema(&state)?.clone(), state.span().bounds(state.table(), IndexNumber::ITEMS), vector_count(&state))
+            let bounds = state.span().bounds(state.table(), IndexNumber::ITEMS);
+            (schema(&state)?.clone(), bounds, !state.global_index()?.hash.is_empty())
         };
-        let (sample, key_bytes) = self.sample(&schema, &bounds).await?;
-        let (function, dimensions, replica) = (schema.distance, schema.dimensions, shared.clone());
-        let train = move || {
-            let quantizer = Quantizer::new(function, dimensions, &sample);
-            let spread_max = SPREAD_RATIO_MAX * quantizer.spread(&sample);
-            let held = replica.vector_codes().held.read();
-            held.as_ref().is_none_or(|held| held.codes.quantizer().spread(&sample) > spread_max).then_some(quantizer)
+        let (first, key_bytes) = self.train_on_first_rows(&schema, &bounds).await?;
+        if !exists {
+            self.build(mode, (&schema, &bounds, key_bytes), first.into()).await?;
+        }
+        if let Some(quantizers) = self.better_quantizers(&schema, has_hash_key).await? {
+            self.build(mode, (&schema, &bounds, key_bytes), quantizers).await?;
+        }
+        let finish = |held: &mut HeldCodes| {
+            held.changes = 0;
+            own.is_complete.store(true, Ordering::Release);
+            true
         };
-        let Some(quantizer) = self.in_turn(train).await? else { return Some(()) };
+        own.update(finish).then_some(())
+    }
+
+    /// Replaces the codes with new ones, which are not yet marked as complete.
+    async fn build(
+        &self,
+        mode: SearchMode,
+        (schema, bounds, key_bytes): (&VectorSchema, &Bounds, usize),
+        quantizers: Quantizers,
+    ) -> Option<()> {
+        let (shared, own) = (&self.shared, self.shared.vector_codes());
+        let count = vector_count(&shared.state.read());
         own.clear();
         let (rows, metrics, pool) = (shared.rows.clone(), shared.metrics.clone(), self.pools.memory.clone());
         let mut memory = Memory { pool, holder: self.holder(), shares: Vec::new(), rows, metrics };
         let vector_bytes =
-            VectorCodes::vector_bytes(dimensions, key_bytes).max(own.vector_bytes.load(Ordering::Relaxed));
+            VectorCodes::vector_bytes(schema.dimensions, key_bytes).max(own.vector_bytes.load(Ordering::Relaxed));
         // Ask for room to grow, so that codes which barely fit are not built and dropped again and again.
         let fits = memory.resize(count.saturating_add(count / 8).saturating_mul(vector_bytes));
         own.lacks_memory.store(!fits, Ordering::Relaxed);
         if !fits {
+            if (own.memory_retries.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(MEMORY_RETRIES_MAX) {
+                own.vector_bytes.store(0, Ordering::Relaxed);
+            }
             if mode != SearchMode::NoMemory {
                 tracing::warn!(
                     partition = %shared.partition,
@@ -297,19 +318,16 @@ impl Builder<'_> {
         {
             // No entry is between its update of the codes and its write of the rows.
             let _state = shared.state.read();
-            let codes = VectorCodes::new(schema, quantizer);
+            let codes = VectorCodes::new(schema.clone(), quantizers);
             *own.held.write() = Some(Box::new(HeldCodes { codes, memory, bounds: bounds.clone(), changes: 0 }));
         }
-        let is_filled = self.fill(bounds).await.is_some();
-        let is_built = own.update(|_| {
-            own.is_complete.store(is_filled, Ordering::Release);
-            is_filled
-        });
+        let is_filled = self.fill(bounds.clone()).await.is_some();
+        let is_built = own.update(|_| is_filled);
         is_built.then(|| tracing::debug!(partition = %shared.partition, count, "built the codes of a vector index"))
     }
 
-    /// Returns the first vectors, and the average size of their row keys.
-    async fn sample(&self, schema: &VectorSchema, bounds: &Bounds) -> Option<(Vec<Vec<f32>>, usize)> {
+    /// Returns a quantizer for the first vectors, and the average size of their row keys.
+    async fn train_on_first_rows(&self, schema: &VectorSchema, bounds: &Bounds) -> Option<(Quantizer, usize)> {
         let (schema, bounds) = (schema.clone(), bounds.clone());
         self.read(move |_, rows| {
             let (mut sample, mut key_bytes) = (Vec::new(), 0);
@@ -318,10 +336,35 @@ impl Builder<'_> {
                 key_bytes += row_key.len();
                 Ok(if sample.len() < SAMPLE_ROWS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
             })?;
-            let key_bytes = key_bytes.div_ceil(sample.len().max(1));
-            Ok((sample, key_bytes))
+            Ok((Quantizer::new(schema.distance, schema.dimensions, &sample), key_bytes.div_ceil(sample.len().max(1))))
         })
         .await
+    }
+
+    /// Samples each range that is searched approximately: the whole partition, or each large value of the index's hash
+    /// key. Returns new quantizers if a center does not suit its sample. The outer `None` is a failure.
+    async fn better_quantizers(&self, schema: &VectorSchema, has_hash_key: bool) -> Option<Option<Quantizers>> {
+        let list = move |own: &ReplicaCodes, _: &ViewedRows| {
+            Ok(own.held.read().as_deref().map(|HeldCodes { codes, .. }| {
+                (codes.quantizers().clone(), if has_hash_key { codes.large_tokens() } else { [Vec::new()].into() })
+            }))
+        };
+        let (mut quantizers, prefixes) = self.read(list).await??;
+        quantizers.by_token.retain(|prefix, _| prefixes.contains(prefix));
+        let mut is_changed = false;
+        for prefix in prefixes {
+            let (schema, sampled) = (schema.clone(), prefix.clone());
+            let Some(better) = self.read(move |own, rows| retrain(own, rows, &schema, &sampled)).await? else {
+                continue;
+            };
+            is_changed = true;
+            if has_hash_key {
+                quantizers.by_token.insert(prefix, Arc::new(better));
+            } else {
+                quantizers.common = Arc::new(better);
+            }
+        }
+        Some(is_changed.then_some(quantizers))
     }
 
     /// Adds the codes of all rows. Returns `None` if the codes were dropped meanwhile, or a row cannot be read.
@@ -359,6 +402,24 @@ impl Builder<'_> {
     fn holder(&self) -> Holder {
         Holder::of(&self.shared.description().table)
     }
+}
+
+/// Returns a new quantizer for the rows that start with `prefix`, if it suits them much better than their own.
+fn retrain(
+    own: &ReplicaCodes,
+    rows: &ViewedRows,
+    schema: &VectorSchema,
+    prefix: &[u8],
+) -> Result<Option<Quantizer>, ReadError> {
+    let sample_keys =
+        |held: &HeldCodes| (held.codes.sample(prefix, SAMPLE_ROWS_MAX), held.codes.quantizers().of(prefix).clone());
+    let Some((row_keys, old)) = own.held.read().as_deref().map(sample_keys) else { return Ok(None) };
+    let mut sample = Vec::new();
+    for row_key in row_keys {
+        sample.extend(rows.get(&row_key)?.map(|stored| vector::of_row(schema, &stored)).transpose()?);
+    }
+    let new = Quantizer::new(schema.distance, schema.dimensions, &sample);
+    Ok((old.spread(&sample) > SPREAD_RATIO_MAX * new.spread(&sample)).then_some(new))
 }
 
 /// Adds the codes of the first rows in `bounds`. Returns the start of the next page, if there is one.

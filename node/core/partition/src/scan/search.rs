@@ -101,12 +101,11 @@ impl VectorScan<'_> {
         // The row decides if its attributes cannot be decoded.
         let may_pass = |attributes: &[u8]| matches_filter(search, attributes).unwrap_or(true);
         let filter = search.filter.as_ref().map(|_| &may_pass as &dyn Fn(&[u8]) -> bool);
-        let candidates = |order, count_max, distance_max| {
-            scan(&CodeScan { vector: &search.vector, bounds, distance_max, filter, order, count_max })
-        };
+        let candidates =
+            |order, count_max| scan(&CodeScan { vector: &search.vector, bounds, filter, order, count_max });
         let count_max = NEAREST_CANDIDATES.saturating_add(search.nearest_max.min(FURTHER_CANDIDATES_MAX) * 4);
         let step_bytes = search.bytes_max.saturating_mul(STEP_BYTES_FACTOR);
-        let Some(nearest) = candidates(ScanOrder::Distance, count_max, self.distance_max()) else { return Ok(false) };
+        let Some(nearest) = candidates(ScanOrder::Distance, count_max) else { return Ok(false) };
         let mut unread = nearest.found.iter().peekable();
         while let Some(candidate) =
             unread.next_if(|next| self.is_near(next.distance_min) && self.read_bytes < step_bytes)
@@ -120,9 +119,8 @@ impl VectorScan<'_> {
         // The codes cannot tell the remaining candidates apart. In key order, the next page can go on with them.
         let read = &nearest.found[..nearest.found.len() - unread.len()];
         let read: BTreeSet<&Vec<u8>> = read.iter().map(|candidate| &candidate.row_key).collect();
-        let Some(further) = candidates(ScanOrder::Key, FURTHER_CANDIDATES_MAX, self.distance_max()) else {
-            return Ok(false);
-        };
+        let order = ScanOrder::Key { distance_max: self.distance_max(), is_wide: nearest.is_wide };
+        let Some(further) = candidates(order, FURTHER_CANDIDATES_MAX) else { return Ok(false) };
         self.read_bytes = 0;
         for candidate in further.found.iter().filter(|candidate| !read.contains(&candidate.row_key)) {
             if self.is_near(candidate.distance_min) {

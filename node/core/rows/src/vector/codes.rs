@@ -3,16 +3,22 @@
 //! They only choose the rows that a search reads. So a code without a row is harmless, and no score comes from a code.
 
 use super::{
+    labels::Labels,
     of_row,
     quantizer::{Factors, Quantizer, Query},
 };
 use crate::access::ReadError;
 use bytes::Bytes;
 use stator_catalog::VectorSchema;
-use stator_item::{Bounds, Item, row};
+use stator_item::{
+    Bounds, Item,
+    key::{self, TOKEN_PREFIX_BYTES},
+    row,
+};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::{Bound, Range},
+    sync::Arc,
 };
 
 /// A range with fewer vectors is searched exactly, which takes about a millisecond.
@@ -20,22 +26,42 @@ pub const APPROXIMATE_VECTORS_MIN: usize = 1_000;
 /// One scan ends with the block in which its codes reach this size, because writes wait for it.
 const SCAN_BYTES_MAX: usize = 8 << 20;
 const BLOCK_VECTORS_MAX: usize = 256;
-/// Limits for the distinct sets of filter attributes that are kept, and for the size of each.
-const LABELS_MAX: usize = 4_096;
-const LABEL_BYTES_MAX: usize = 256;
-/// The approximate memory for a block or a label, without its contents.
+/// The approximate memory for a block, without its contents.
 const OVERHEAD_BYTES: usize = 200;
+/// A search gets wide bounds if most of this many best candidates have a code that is similar to another of them.
+const COMPARED_CANDIDATES: usize = 16;
+/// Similar codes differ in fewer bits than this in each word. Their errors have a correlation of about 0.5 or more.
+const SIMILAR_BITS_PER_WORD: usize = 8;
+
+/// The quantizers of one replica's codes.
+#[derive(Clone)]
+pub struct Quantizers {
+    /// For all vectors that `by_token` does not cover.
+    pub common: Arc<Quantizer>,
+    /// For values of the index's hash key that need their own center, by the row key prefix of their token.
+    pub by_token: BTreeMap<Vec<u8>, Arc<Quantizer>>,
+}
+
+impl Quantizers {
+    /// Returns the quantizer for a row key, or for a prefix of one.
+    pub fn of(&self, row_key: &[u8]) -> &Arc<Quantizer> {
+        row_key.get(..TOKEN_PREFIX_BYTES).and_then(|prefix| self.by_token.get(prefix)).unwrap_or(&self.common)
+    }
+}
+
+impl From<Quantizer> for Quantizers {
+    fn from(common: Quantizer) -> Quantizers {
+        Quantizers { common: Arc::new(common), by_token: BTreeMap::new() }
+    }
+}
 
 /// The codes of the vectors in one partition of a vector index.
 pub struct VectorCodes {
     schema: VectorSchema,
-    quantizer: Quantizer,
+    quantizers: Quantizers,
     /// Each block under a lower bound of its row keys. The first one has the empty key.
     blocks: BTreeMap<Vec<u8>, Block>,
-    /// The distinct sets of filter attributes, in the item encoding. Most filters have few, so they apply before any
-    /// row is read.
-    labels: Vec<Bytes>,
-    label_numbers: BTreeMap<Bytes, u16>,
+    labels: Labels,
     count: usize,
     bytes: usize,
 }
@@ -62,8 +88,6 @@ pub struct CodeScan<'a> {
     pub vector: &'a [f32],
     /// The range of row keys.
     pub bounds: &'a Bounds,
-    /// Vectors that are probably farther away than this are left out.
-    pub distance_max: Option<f64>,
     /// Vectors whose filter attributes are known to fail this are left out.
     pub filter: Option<Filter<'a>>,
     /// Which candidates are returned if there are more than `count_max`.
@@ -73,12 +97,17 @@ pub struct CodeScan<'a> {
 }
 
 /// The order of [`Candidates`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub enum ScanOrder {
     /// By the lower bound of the distance.
     Distance,
     /// By row key.
-    Key,
+    Key {
+        /// Vectors that are probably farther away than this are left out.
+        distance_max: Option<f64>,
+        /// That of the preceding scan by distance.
+        is_wide: bool,
+    },
 }
 
 /// The result of a [`CodeScan`].
@@ -87,21 +116,24 @@ pub struct Candidates {
     pub found: Vec<Candidate>,
     /// The last row key that was scanned, unless the scan reached the end of its range.
     pub stopped: Option<Bytes>,
+    /// Whether the bounds were widened, because the nearest vectors have similar codes.
+    pub is_wide: bool,
 }
 
 /// A vector that may be near the query.
 pub struct Candidate {
-    /// The vector is at least this far away, with a probability of about 95 %.
+    /// The vector is at least this far away, with a probability of at least about 95 %.
     pub distance_min: f64,
     /// The key of the index row, which may have been deleted.
     pub row_key: Vec<u8>,
 }
 
 impl VectorCodes {
-    /// Returns an empty set. `quantizer` must have the schema's distance function and dimensions.
-    pub fn new(schema: VectorSchema, quantizer: Quantizer) -> VectorCodes {
-        let (blocks, (labels, label_numbers)) = (BTreeMap::from([Default::default()]), Default::default());
-        VectorCodes { schema, quantizer, blocks, labels, label_numbers, count: 0, bytes: 0 }
+    /// Returns an empty set. `quantizers` must have the schema's distance function and dimensions.
+    pub fn new(schema: VectorSchema, quantizers: Quantizers) -> VectorCodes {
+        let (blocks, bytes) =
+            (BTreeMap::from([Default::default()]), quantizers.by_token.len() * quantizers.common.bytes());
+        VectorCodes { schema, quantizers, blocks, labels: Labels::default(), count: 0, bytes }
     }
 
     /// Returns the memory in bytes for one vector whose row key has `key_bytes`.
@@ -109,9 +141,9 @@ impl VectorCodes {
         dimensions.div_ceil(64) * size_of::<u64>() + size_of::<(Factors, Option<u16>, u32)>() + key_bytes
     }
 
-    /// Returns the quantizer of all codes.
-    pub fn quantizer(&self) -> &Quantizer {
-        &self.quantizer
+    /// Returns the quantizers that encode the vectors.
+    pub fn quantizers(&self) -> &Quantizers {
+        &self.quantizers
     }
 
     /// Returns the number of vectors.
@@ -121,7 +153,7 @@ impl VectorCodes {
 
     /// Returns the approximate memory in use, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.blocks.len() * OVERHEAD_BYTES
+        self.bytes + self.labels.bytes() + self.blocks.len() * OVERHEAD_BYTES
     }
 
     /// Returns whether the row has a code.
@@ -131,10 +163,12 @@ impl VectorCodes {
 
     /// Adds or replaces the code of a stored index row. Fails if the row is damaged.
     pub fn put(&mut self, row_key: &[u8], stored: &[u8]) -> Result<(), ReadError> {
-        let ((signs, factors), label) = (self.quantizer.encode(&of_row(&self.schema, stored)?), self.label(stored)?);
-        let start = self.block_start(row_key).to_vec();
+        let (signs, factors) = self.quantizers.of(row_key).encode(&of_row(&self.schema, stored)?);
+        let (label, start) = (self.label(stored)?, self.block_start(row_key).to_vec());
         let block = self.blocks.entry(start).or_default();
         let found = block.find(row_key);
+        self.labels.release(found.ok().and_then(|at| block.labels[at]));
+        let label = self.labels.acquire(label);
         let replaced = found.map_or_else(|at| at..at, |at| at..at + 1);
         block.replace(replaced, Some((row_key, &signs, factors, label)), signs.len());
         if block.factors.len() > BLOCK_VECTORS_MAX {
@@ -153,7 +187,8 @@ impl VectorCodes {
         let start = self.block_start(row_key).to_vec();
         let block = self.blocks.entry(start.clone()).or_default();
         let Ok(at) = block.find(row_key) else { return };
-        block.replace(at..at + 1, None, self.quantizer.words());
+        self.labels.release(block.labels[at]);
+        block.replace(at..at + 1, None, self.quantizers.common.words());
         if block.factors.is_empty() && !start.is_empty() {
             self.blocks.remove(&start);
         }
@@ -166,19 +201,33 @@ impl VectorCodes {
         before.next_back().map_or(&[], |(start, _)| start)
     }
 
-    fn label(&mut self, stored: &[u8]) -> Result<Option<u16>, ReadError> {
+    fn label(&self, stored: &[u8]) -> Result<Bytes, ReadError> {
         let mut attributes = Item::new();
         for filter in &self.schema.filters {
             attributes.extend(row::get_attribute(stored, &filter.name)?.map(|value| (filter.name.clone(), value)));
         }
-        let label = Bytes::from(row::item_encoding(&attributes).into_boxed_slice());
-        if !self.label_numbers.contains_key(&label) && self.labels.len() < LABELS_MAX && label.len() <= LABEL_BYTES_MAX
-        {
-            self.bytes += label.len() + OVERHEAD_BYTES;
-            self.label_numbers.insert(label.clone(), self.labels.len() as u16);
-            self.labels.push(label.clone());
-        }
-        Ok(self.label_numbers.get(&label).copied())
+        Ok(Bytes::from(row::item_encoding(&attributes).into_boxed_slice()))
+    }
+
+    /// Returns the row key prefix of each token that has enough vectors for an approximate search.
+    pub fn large_tokens(&self) -> BTreeSet<Vec<u8>> {
+        // Such a token has several blocks.
+        let prefixes = self.blocks.keys().filter_map(|start| start.get(..TOKEN_PREFIX_BYTES)).map(<[u8]>::to_vec);
+        let mut prefixes: BTreeSet<Vec<u8>> = prefixes.collect();
+        prefixes.retain(|prefix| self.is_large(&key::prefix_bounds(prefix.clone())));
+        prefixes
+    }
+
+    fn is_large(&self, bounds: &Bounds) -> bool {
+        self.ranges(bounds).flat_map(|(_, range)| range).nth(APPROXIMATE_VECTORS_MIN - 1).is_some()
+    }
+
+    /// Returns at most `count_max` evenly spaced row keys that start with `prefix`.
+    pub fn sample(&self, prefix: &[u8], count_max: usize) -> Vec<Vec<u8>> {
+        let bounds = key::prefix_bounds(prefix.to_vec());
+        let count: usize = self.ranges(&bounds).map(|(_, range)| range.len()).sum();
+        let vectors = self.ranges(&bounds).flat_map(|(block, range)| range.map(move |at| (block, at)));
+        vectors.step_by(count.div_ceil(count_max).max(1)).map(|(block, at)| block.key(at).to_vec()).collect()
     }
 
     /// Returns each block that overlaps `bounds`, with the positions of its vectors within them.
@@ -198,14 +247,61 @@ impl VectorCodes {
 
     /// Returns the vectors that may be near a query, or `None` if the range is small enough for an exact search.
     pub fn candidates(&self, scan: &CodeScan<'_>) -> Option<Candidates> {
-        self.ranges(scan.bounds).flat_map(|(_, range)| range).nth(APPROXIMATE_VECTORS_MIN - 1)?;
-        let (query, words) = (self.quantizer.prepare(scan.vector), self.quantizer.words());
-        let mut score_max = scan.distance_max.map_or(f32::INFINITY, |distance| query.score_max(distance));
-        let mut passed = vec![None; scan.filter.map_or(0, |_| self.labels.len())];
+        let (start, end) = scan.bounds;
+        let is_one_token =
+            end.as_ref().is_some_and(|end| end.get(..TOKEN_PREFIX_BYTES) == start.get(..TOKEN_PREFIX_BYTES));
+        if !self.is_large(scan.bounds) || !(is_one_token || self.quantizers.by_token.is_empty()) {
+            return None;
+        }
+        let run = |is_wide| {
+            let query = self.quantizers.of(start).prepare(scan.vector, is_wide);
+            let (mut found, stopped) = self.scan(scan, &query);
+            if scan.order == ScanOrder::Distance {
+                found.sort_unstable_by(by_score);
+                found.truncate(scan.count_max);
+            }
+            (found, stopped, query, is_wide)
+        };
+        let (found, stopped, query, is_wide) = match scan.order {
+            ScanOrder::Key { is_wide, .. } => run(is_wide),
+            ScanOrder::Distance => {
+                Some(run(false)).filter(|(found, ..)| !self.have_similar_codes(found)).unwrap_or_else(|| run(true))
+            }
+        };
+        let candidate = |(score, block, at): Scored<'_>| Candidate {
+            distance_min: query.distance_min(score),
+            row_key: block.key(at).to_vec(),
+        };
+        let (found, stopped) = (found.into_iter().map(candidate).collect(), stopped.map(Bytes::copy_from_slice));
+        Some(Candidates { found, stopped, is_wide })
+    }
+
+    fn have_similar_codes<'a>(&self, found: &[Scored<'a>]) -> bool {
+        let (words, best) = (self.quantizers.common.words(), &found[..found.len().min(COMPARED_CANDIDATES)]);
+        let signs = |&(_, block, at): &Scored<'a>| &block.signs[at * words..][..words];
+        let is_similar = |one: &Scored<'a>, other: &Scored<'a>| {
+            let differing: u32 =
+                signs(one).iter().zip(signs(other)).map(|(one, other)| (one ^ other).count_ones()).sum();
+            (differing as usize) < SIMILAR_BITS_PER_WORD * words
+        };
+        // Each code is similar to itself.
+        2 * best.iter().filter(|one| best.iter().filter(|other| is_similar(one, other)).count() > 1).count()
+            > best.len()
+    }
+
+    /// Returns the vectors that may be near, in any order and up to twice as many as wanted. Also returns the last row
+    /// key that was scanned, unless that is the end of the range.
+    fn scan<'a>(&'a self, scan: &CodeScan<'a>, query: &Query) -> (Vec<Scored<'a>>, Option<&'a [u8]>) {
+        let mut score_max = match scan.order {
+            ScanOrder::Key { distance_max: Some(distance), .. } => query.score_max(distance),
+            _ => f32::INFINITY,
+        };
+        let words = self.quantizers.common.words();
+        let mut passed = vec![None; scan.filter.map_or(0, |_| self.labels.numbers_end())];
         let mut may_pass = |label: &Option<u16>| {
             let Some(filter) = scan.filter else { return true };
             let Some(label) = label.map(usize::from) else { return true };
-            *passed[label].get_or_insert_with(|| filter(&self.labels[label]))
+            *passed[label].get_or_insert_with(|| filter(self.labels.get(label)))
         };
         let (mut found, mut scanned_bytes) = (Vec::new(), 0);
         let mut ranges = self.ranges(scan.bounds).filter(|(_, range)| !range.is_empty()).peekable();
@@ -218,8 +314,8 @@ impl VectorCodes {
                     continue;
                 };
                 found.push((score, block, at));
-                if scan.order == ScanOrder::Key && found.len() == scan.count_max {
-                    return Some(finish(found, scan, &query, Some(block.key(at))));
+                if scan.order != ScanOrder::Distance && found.len() == scan.count_max {
+                    return (found, Some(block.key(at)));
                 }
                 if found.len() == 2 * scan.count_max {
                     score_max = found.select_nth_unstable_by(scan.count_max - 1, by_score).1.0;
@@ -228,10 +324,10 @@ impl VectorCodes {
             }
             scanned_bytes += range.len() * (words * size_of::<u64>() + size_of::<Factors>());
             if scanned_bytes >= SCAN_BYTES_MAX {
-                return Some(finish(found, scan, &query, Some(block.key(range.end - 1))));
+                return (found, Some(block.key(range.end - 1)));
             }
         }
-        Some(finish(found, scan, &query, None))
+        (found, None)
     }
 }
 
@@ -240,18 +336,6 @@ type Scored<'a> = (f32, &'a Block, usize);
 
 fn by_score(one: &Scored<'_>, other: &Scored<'_>) -> std::cmp::Ordering {
     one.0.total_cmp(&other.0)
-}
-
-fn finish(mut found: Vec<Scored<'_>>, scan: &CodeScan<'_>, query: &Query, stopped: Option<&[u8]>) -> Candidates {
-    if scan.order == ScanOrder::Distance {
-        found.sort_unstable_by(by_score);
-        found.truncate(scan.count_max);
-    }
-    let candidate = |(score, block, at): Scored<'_>| Candidate {
-        distance_min: query.distance_min(score),
-        row_key: block.key(at).to_vec(),
-    };
-    Candidates { found: found.into_iter().map(candidate).collect(), stopped: stopped.map(Bytes::copy_from_slice) }
 }
 
 /// Starts loading a value into the processor's cache, on x86-64.
@@ -351,7 +435,7 @@ mod tests {
         ) {
             let (distance, filters) = (DistanceFunction::DotProduct, Vec::new());
             let schema = VectorSchema { attribute: "v".to_owned(), dimensions: 1, distance, filters };
-            let mut codes = VectorCodes::new(schema, Quantizer::new(distance, 1, &[vec![1.0]]));
+            let mut codes = VectorCodes::new(schema, Quantizer::new(distance, 1, &[vec![1.0]]).into());
             let mut model = BTreeMap::new();
             for (first, count, value) in [(0, 3_000, Some(1))].into_iter().chain(changes) {
                 for number in first..first + count {
@@ -365,8 +449,8 @@ mod tests {
             model.retain(|_, value| value.is_some());
             prop_assert_eq!(codes.count(), model.len());
             let expected = Vec::from_iter(model.into_iter().filter(|(it, _)| (key(start)..key(end)).contains(it)));
-            let (bounds, order) = (&(key(start), Some(key(end))), ScanOrder::Key);
-            let scan = CodeScan { vector: &[-1.0], bounds, distance_max: None, filter: None, order, count_max: 9_999 };
+            let (bounds, order) = (&(key(start), Some(key(end))), ScanOrder::Key { distance_max: None, is_wide: true });
+            let scan = CodeScan { vector: &[-1.0], bounds, filter: None, order, count_max: 9_999 };
             // A query along the center is compared without an error.
             let value = |candidate: Candidate| (candidate.row_key, Some(candidate.distance_min.round() as u16));
             let found = codes.candidates(&scan).map(|candidates| candidates.found.into_iter().map(value).collect());

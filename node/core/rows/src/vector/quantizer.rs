@@ -14,14 +14,15 @@ const WORD_BITS: usize = u64::BITS as usize;
 const DEVIATIONS: f64 = 1.7;
 /// The same for the first estimate, which uses only the signs of the query.
 const SIGN_DEVIATIONS: f32 = 2.2;
-/// In fewer dimensions than this, neighbours have nearly the same code, so their bounds would all fail together.
+/// The deviations of a *wide* bound, for neighbours with nearly the same code, whose bounds would all fail together.
+const WIDE_DEVIATIONS: f64 = 4.0;
+/// In fewer dimensions than this, all bounds are wide.
 const INDEPENDENT_DIMENSIONS_MIN: usize = 32;
-const DEVIATIONS_IN_FEW_DIMENSIONS: f64 = 4.0;
 /// The number of bits for each dimension of a query.
 const QUERY_BITS: usize = 4;
 const ROTATION_ROUNDS: usize = 3;
 
-/// The center and the rotation that all codes of one replica share.
+/// The center and the rotation of a set of codes.
 pub struct Quantizer {
     function: DistanceFunction,
     center: Vec<f64>,
@@ -36,7 +37,7 @@ pub struct Quantizer {
 pub(super) struct Factors {
     /// The length to which each sign is scaled.
     scale: f32,
-    /// The bound of the error in the inner product with a query of length 1.
+    /// The standard deviation of the error in the inner product with a query of length 1.
     error: f32,
     /// The residual's squared length for Euclidean distances, and otherwise its length along the center.
     offset: f32,
@@ -81,6 +82,11 @@ impl Quantizer {
         self.center.len().div_ceil(WORD_BITS)
     }
 
+    /// Returns the memory in use, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Quantizer>() + 2 * size_of_val(&self.center[..]) + size_of_val(&self.flips[..])
+    }
+
     fn residual(&self, vector: &[f32]) -> Vec<f64> {
         let mut residual = point(self.function, vector);
         residual.iter_mut().zip(&self.center).for_each(|(value, center)| *value -= center);
@@ -98,13 +104,12 @@ impl Quantizer {
         let (count, sum) = (rotated.len() as f64, f64::from(rotated.iter().map(|value| value.abs()).sum::<f32>()));
         let deviation = ((count / (sum * sum) - 1.0).max(0.0) / (count - 1.0)).sqrt();
         let offset = if self.function == DistanceFunction::Euclidean { length * length } else { along };
-        let deviations =
-            if vector.len() < INDEPENDENT_DIMENSIONS_MIN { DEVIATIONS_IN_FEW_DIMENSIONS } else { DEVIATIONS };
-        let (scale, error) = (length / sum, length * deviations * deviation);
+        let (scale, error) = (length / sum, length * deviation);
         (signs, Factors { scale: scale as f32, error: error as f32, offset: offset as f32 })
     }
 
-    pub(super) fn prepare(&self, vector: &[f32]) -> Query {
+    pub(super) fn prepare(&self, vector: &[f32], is_wide: bool) -> Query {
+        let is_wide = is_wide || vector.len() < INDEPENDENT_DIMENSIONS_MIN;
         let is_squared = self.function == DistanceFunction::Euclidean;
         // Only `rest` is estimated, so it is made as short as the stored offset allows.
         let (rest, product_weight, offset_weight, constant) = if is_squared {
@@ -137,10 +142,10 @@ impl Quantizer {
             midpoint,
             dimensions: rotated.len() as i32,
             sign_scale,
-            sign_error: if vector.len() < INDEPENDENT_DIMENSIONS_MIN { midpoint } else { SIGN_DEVIATIONS * deviation },
+            sign_error: if is_wide { midpoint } else { SIGN_DEVIATIONS * deviation },
             weights: Factors {
                 scale: (weight * f64::from(step)) as f32,
-                error: weight as f32,
+                error: (weight * if is_wide { WIDE_DEVIATIONS } else { DEVIATIONS }) as f32,
                 offset: offset_weight as f32,
             },
             constant: base + constant - rounding,
@@ -265,7 +270,7 @@ mod tests {
         let codes: Vec<_> = vectors.iter().map(|vector| (quantizer.encode(vector), bytes(vector))).collect();
         let mut count = 0;
         for vector in vectors {
-            let (query, exact) = (quantizer.prepare(vector), DistanceCalculator::new(function, vector));
+            let (query, exact) = (quantizer.prepare(vector, false), DistanceCalculator::new(function, vector));
             for ((signs, factors), bytes) in &codes {
                 let distance = exact.distance(bytes);
                 let score = query.score(signs, factors, query.score_max(distance));

@@ -34,9 +34,15 @@ fn bytes(vector: &[f32]) -> Vec<u8> {
     vector.iter().flat_map(|value| value.to_le_bytes()).collect()
 }
 
+fn key_part(number: usize) -> KeyPart {
+    KeyPart::String(number.to_string())
+}
+
 /// The only partition of a vector index. The filter attribute `f` of item `n` is `label(n)`.
 struct Index {
     host: Host,
+    /// If the index has a hash key: the value that is searched. Item `n` has the value `n / COUNT`.
+    hash: Option<usize>,
     function: DistanceFunction,
     label: fn(usize) -> String,
     vectors: BTreeMap<usize, Vec<f32>>,
@@ -45,14 +51,18 @@ struct Index {
 
 impl Index {
     async fn new(function: DistanceFunction, replicas: Settings) -> Index {
+        Index::with_hash(function, replicas, None).await
+    }
+
+    async fn with_hash(function: DistanceFunction, replicas: Settings, hash: Option<usize>) -> Index {
         let mut table = indexed(1);
         let (attribute, filters) = ("v".to_owned(), vec![attribute("f")]);
-        table.global_indexes[0].hash.clear();
+        table.global_indexes[0].hash.retain(|_| hash.is_some());
         table.global_indexes[0].vector =
             Some(VectorSchema { attribute, dimensions: DIMENSIONS, distance: function, filters });
         let setup = Setup { table, partition: partition_of(INDEXES[0], 8, KeySpan::ALL), ..Setup::with(replicas) };
         let (host, label) = (setup.single_voter().await, |number: usize| (number % 100).to_string());
-        Index { host, function, label, vectors: BTreeMap::new(), delivered: SequenceNumber(0) }
+        Index { host, hash, function, label, vectors: BTreeMap::new(), delivered: SequenceNumber(0) }
     }
 
     async fn built(function: DistanceFunction, vector: impl Fn(usize) -> Vec<f32>) -> Index {
@@ -72,7 +82,8 @@ impl Index {
     async fn deliver(&mut self, numbers: Range<usize>, vector: impl Fn(usize) -> Option<Vec<f32>>) {
         let (after, up_to, mut changes) = (self.delivered, self.delivered.next(), Vec::new());
         for number in numbers {
-            let key = key::compound_row_key(INDEXES[0], &[KeyPart::String(number.to_string())], &[]).into();
+            let (hash, id) = (key_part(self.hash.map_or(number, |_| number / COUNT)), key_part(number));
+            let key = key::compound_row_key(INDEXES[0], &[hash], self.hash.map(|_| &id).as_slice()).into();
             self.vectors.remove(&number);
             let value = vector(number).map(|vector| {
                 let attributes =
@@ -112,9 +123,10 @@ impl Index {
         });
         let calculator = DistanceCalculator::new(self.function, &vector);
         let passing = self.vectors.iter().filter(|(number, _)| label.is_none_or(|it| it == (self.label)(**number)));
+        let passing = passing.filter(|(number, _)| self.hash.is_none_or(|hash| hash == **number / COUNT));
         let mut exact: Vec<f64> = passing.map(|(_, other)| calculator.distance(&bytes(other))).collect();
         exact.sort_by(f64::total_cmp);
-        let range = SearchRange::Span(KeySpan::ALL);
+        let range = self.hash.map_or(SearchRange::Span(KeySpan::ALL), |hash| SearchRange::Hash(key_part(hash)));
         let (after, distance_max, projection, bytes_max) = (None, None, None, 1 << 16);
         let mut page =
             Search { range, after, vector, nearest_max: NEAREST, distance_max, filter, projection, bytes_max };
@@ -169,6 +181,53 @@ async fn search_finds_the_nearest_if_half_of_the_vectors_are_copies_of_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn search_finds_the_nearest_in_a_plane_although_their_codes_are_nearly_equal() {
+    let in_plane = |number| [&vector(number, 0.0)[..2], &[0.0; DIMENSIONS - 2]].concat();
+    let index = Index::built(DistanceFunction::Cosine, in_plane).await;
+    for number in 0..40 {
+        assert_eq!(index.search(in_plane(number), None).await.0, 1.0, "{number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_reads_few_rows_of_each_hash_value_although_each_has_its_own_offset() {
+    let mut index = Index::with_hash(DistanceFunction::Euclidean, Settings::default(), Some(0)).await;
+    let offset = |hash: usize| 20.0 * hash as f32;
+    index.write(0..2 * COUNT, |number| Some(vector(number, offset(number / COUNT)))).await;
+    sleep(5 * SECOND).await;
+    for hash in 0..2 {
+        index.hash = Some(hash);
+        assert!(index.check_recall(offset(hash), None).await < 0.05, "{hash}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn filter_applies_in_memory_after_thousands_of_its_values_have_come_and_gone() {
+    let mut index = Index::new(DistanceFunction::Euclidean, Settings::default()).await;
+    for label in [|number| format!("a{number}"), |number| format!("b{number}"), index.label] {
+        index.label = label;
+        index.write(0..COUNT, |number| Some(vector(number, 0.0))).await;
+        index.becomes(SearchMode::Approximate).await;
+    }
+    assert!(index.check_recall(0.0, Some("7")).await < 0.01);
+}
+
+#[tokio::test(start_paused = true)]
+async fn codes_that_did_not_fit_are_built_again_after_their_filter_attributes_have_shrunk() {
+    let settings = Settings { vector_codes_bytes_max: 16 * SHARE_BYTES, ..Settings::default() };
+    let mut index = Index::new(DistanceFunction::Euclidean, settings).await;
+    for (label, mode) in [
+        ((|number| format!("{number:0200}")) as fn(usize) -> String, SearchMode::NoMemory),
+        (index.label, SearchMode::Approximate),
+    ] {
+        index.label = label;
+        index.write(0..COUNT, |number| Some(vector(number, 0.0))).await;
+        sleep(if mode == SearchMode::NoMemory { 30 * SECOND } else { 620 * SECOND }).await;
+        assert_eq!(index.host.replica.search_mode(), Some(mode));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn filter_applies_before_the_cut_if_its_attributes_are_too_large_to_keep() {
     let mut index = Index::new(DistanceFunction::Cosine, Settings::default()).await;
     index.label = |number| format!("{:0300}", number % 100);
@@ -181,7 +240,11 @@ async fn filter_applies_before_the_cut_if_its_attributes_are_too_large_to_keep()
 async fn recall_holds_after_every_vector_has_moved_and_the_codes_then_get_a_new_center() {
     for function in FUNCTIONS {
         let mut index = Index::built(function, |number| vector(number, -5.0)).await;
-        index.write(0..COUNT, |number| Some(vector(COUNT + number, 30.0))).await;
+        // The centers are checked during the pause, while half of the vectors are still old.
+        for half in [0..COUNT / 2 + 20, COUNT / 2 + 20..COUNT] {
+            sleep(5 * SECOND).await;
+            index.write(half, |number| Some(vector(COUNT + number, 30.0))).await;
+        }
         assert_eq!(index.search(vector(1, 30.0), None).await.0, 1.0);
         sleep(5 * SECOND).await;
         assert!(index.check_recall(30.0, None).await < 0.1, "{function:?}");

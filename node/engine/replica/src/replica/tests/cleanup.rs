@@ -102,6 +102,22 @@ async fn request_token_does_not_expire_early_after_a_clock_jump_or_a_state_reloa
 }
 
 #[tokio::test(start_paused = true)]
+async fn claim_outlasts_the_token_of_its_commit_after_a_clock_jump() {
+    use stator_commands::transactions::{Claim, ClaimTokens, RequestToken};
+    let host = Setup::default().single_voter().await;
+    let claim = |payload| {
+        let request = RequestToken { token: "t".to_owned(), payload };
+        host.send(ClaimTokens { claims: vec![Claim { request, attempt: payload, tables: None, is_reset: false }] })
+    };
+    claim(1).await.unwrap();
+    host.node.clock.set_ahead(86_400_000);
+    sleep(625 * SECOND).await;
+    assert_eq!(claim(2).await, Ok(Reply::TokensClaimed(vec![Err(Refusal::TokenMismatch)])));
+    sleep(30 * SECOND).await;
+    assert_eq!(claim(2).await, Ok(Reply::TokensClaimed(vec![Ok(false)])));
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_command_ids_are_dropped_even_if_the_raft_group_quiesces_between_writes() {
     let [leader, ..] = Setup::quiescing().voters::<3>().await;
     old_request(&leader).await;
