@@ -2,11 +2,19 @@
 //!
 //! If the leader's whole node is silent, one follower campaigns as soon as the no-vote period ends, and the others a
 //! little later. If that node still sends other Raft messages, it is probably only overloaded, and elections would add
-//! to its load. Its followers then wait for the election timeout, and leave the rest to openraft's timer.
+//! to its load. Its followers then wait for the election timeout, and leave the rest to openraft's timer, unless the
+//! leader says that it no longer leads, as after a quick restart.
 //!
 //! This module affects only speed. A campaign starts with a pre-vote, and `leases.rs` guards every vote.
 
-use crate::{leader_search::rank, node::Node, quiescence, replica::Replica};
+use crate::{
+    Member,
+    leader_search::{ask, rank},
+    node::Node,
+    quiescence,
+    replica::Replica,
+    wire::Response,
+};
 use parking_lot::Mutex;
 use stator_item::NodeId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -19,6 +27,8 @@ const MARGIN: Duration = Duration::from_millis(5);
 const STAGGER: Duration = Duration::from_millis(30);
 /// Number of campaigns for one silence. The wait between them doubles.
 const CAMPAIGNS_MAX: u32 = 5;
+/// For this long after one group has found a node silent, the other groups do not wait a whole period for it again.
+const SILENCE_REMEMBERED: Duration = Duration::from_secs(10);
 
 /// When this node last received a Raft message or response from each other node.
 #[derive(Default)]
@@ -28,6 +38,8 @@ pub(crate) struct Contacts(Mutex<ContactTimes>);
 #[derive(Default)]
 struct ContactTimes {
     received_at: BTreeMap<NodeId, Duration>,
+    /// When a node was last found silent for the no-vote period, unless it has sent anything since.
+    found_silent_at: BTreeMap<NodeId, Duration>,
     ticked_at: Duration,
     /// The first tick after this node started or was paused. It could receive nothing before.
     resumed_at: Duration,
@@ -41,7 +53,17 @@ impl ContactTimes {
 
 impl Contacts {
     pub(crate) fn record(&self, from: NodeId, now: Duration) {
-        self.0.lock().received_at.insert(from, now);
+        let mut times = self.0.lock();
+        times.received_at.insert(from, now);
+        times.found_silent_at.remove(&from);
+    }
+
+    fn record_silence(&self, peer: NodeId, now: Duration) {
+        self.0.lock().found_silent_at.insert(peer, now);
+    }
+
+    fn is_known_silent(&self, peer: NodeId, now: Duration) -> bool {
+        self.0.lock().found_silent_at.get(&peer).is_some_and(|at| now < *at + SILENCE_REMEMBERED)
     }
 }
 
@@ -60,18 +82,33 @@ pub(crate) fn record_tick(node: &Node) {
     times.ticked_at = node.now();
 }
 
-/// The start of the last silence for which a replica has scheduled campaigns.
+/// The silences for which a replica has last scheduled campaigns.
 #[derive(Default)]
-pub(crate) struct Failover(Mutex<Option<Duration>>);
+pub(crate) struct Failover {
+    /// The start of the silence of the leader's node.
+    node_silent_since: Mutex<Option<Duration>>,
+    overdue_at: Mutex<Option<Duration>>,
+}
 
 /// Enables the elections of an active replica when they are due, unless `may_campaign` is false.
 pub(crate) fn tick(replica: &Arc<Replica>, may_campaign: bool) {
     quiescence::allow_elections(replica, may_campaign && has_timed_out(replica));
-    let (node, Some(since)) = (&replica.node, leader_silent_since(replica)) else { return };
-    let is_due_before_next_tick = node.now() + node.settings.heartbeat() >= since + node.settings.no_vote();
-    if may_campaign && is_due_before_next_tick && replica.failover.0.lock().replace(since) != Some(since) {
-        node.spawn("raft failover", campaign(replica.clone(), since));
+    let (node, Some((_, since)), true) = (&replica.node, silent_leader(replica), may_campaign) else { return };
+    let (next_tick_at, failover) = (node.now() + node.settings.heartbeat(), &replica.failover);
+    if next_tick_at >= since + node.settings.no_vote()
+        && failover.node_silent_since.lock().replace(since) != Some(since)
+    {
+        node.spawn("raft failover", campaign_during_silence(replica.clone(), since));
     }
+    let overdue_at = append_overdue_at(replica);
+    if next_tick_at >= overdue_at && failover.overdue_at.lock().replace(overdue_at) != Some(overdue_at) {
+        node.spawn("raft failover", campaign_if_leader_denies(replica.clone(), overdue_at));
+    }
+}
+
+/// Returns when an active follower will have waited for an append for the no-vote period.
+fn append_overdue_at(replica: &Replica) -> Duration {
+    replica.leases.append_votes_from().max(replica.quiescence.woken_at() + replica.node.settings.no_vote())
 }
 
 /// Returns whether the replica has had no append for the election timeout. The followers wait one tick more for each
@@ -83,11 +120,12 @@ fn has_timed_out(replica: &Replica) -> bool {
         || now >= timeout_at && now >= timeout_at + settings.heartbeat() * rank(replica).saturating_sub(1)
 }
 
-/// Returns the time since which the node of an active follower's leader has been silent.
-fn leader_silent_since(replica: &Replica) -> Option<Duration> {
-    let (_, peer) = replica.read(|raft| raft.leader().filter(|_| !raft.leads() && raft.is_voter(replica.id.0)))??;
+/// Returns an active follower's leader, and the time since which that leader's node has been silent.
+fn silent_leader(replica: &Replica) -> Option<(Member, Duration)> {
+    let (leader, peer) =
+        replica.read(|raft| raft.leader().filter(|_| !raft.leads() && raft.is_voter(replica.id.0)))??;
     let since = node_silent_since(&replica.node, peer).max(replica.quiescence.woken_at());
-    (!replica.quiescence.is_quiescent()).then_some(since)
+    (!replica.quiescence.is_quiescent()).then_some(((leader, peer), since))
 }
 
 fn delay_for_rank(replica: &Replica) -> Duration {
@@ -96,24 +134,53 @@ fn delay_for_rank(replica: &Replica) -> Duration {
 
 /// Campaigns after the no-vote period, for as long as the silence lasts and no election has begun. A pre-vote fails if
 /// another voter has a longer log, or has heard from the leader later.
-async fn campaign(replica: Arc<Replica>, since: Duration) {
+async fn campaign_during_silence(replica: Arc<Replica>, since: Duration) {
     let node = &replica.node;
     let due_at = (since + node.settings.no_vote()).max(replica.leases.append_votes_from()) + delay_for_rank(&replica);
     let mut wait = due_at.saturating_sub(node.now());
     for count in 1..=CAMPAIGNS_MAX {
         node.environment.sleep(wait).await;
-        let (true, Ok(instance)) = (leader_silent_since(&replica) == Some(since), replica.instance()) else { return };
+        let silent = silent_leader(&replica).filter(|(_, now_since)| *now_since == since);
+        let (Some(((_, peer), _)), Ok(instance)) = (silent, replica.instance()) else { return };
+        node.contacts.record_silence(peer, node.now());
         tracing::debug!(replica = replica.id.0, count, "the leader's node is silent; campaigning");
         instance.campaign();
         wait = STAGGER * (1 << count);
     }
 }
 
-/// Runs a request to `peer`. Returns `None` early if that node then sends nothing at all for the no-vote period.
+/// Asks a leader whose appends have stopped although its node is not silent, and campaigns if it no longer leads.
+async fn campaign_if_leader_denies(replica: Arc<Replica>, overdue_at: Duration) {
+    let node = &replica.node;
+    let leader = || silent_leader(&replica).filter(|_| append_overdue_at(&replica) == overdue_at);
+    let mut wait = (overdue_at + delay_for_rank(&replica)).saturating_sub(node.now());
+    for count in 1..=CAMPAIGNS_MAX {
+        node.environment.sleep(wait).await;
+        wait = STAGGER * (1 << count);
+        let (Some(((id, peer), since)), Ok(instance)) = (leader(), replica.instance()) else { return };
+        if node.now() >= since + node.settings.no_vote() {
+            continue;
+        }
+        match ask(&replica, instance.read(|raft| raft.vote), instance.last().unwrap_or_default(), id, peer).await {
+            Ok(Response::NotLeading) if leader().is_some() => instance.campaign(),
+            Ok(_) => return,
+            Err(_) => {}
+        }
+    }
+}
+
+/// Runs a request to `peer`. Returns `None` early if that node then sends nothing at all for the no-vote period, or
+/// for a round trip if it is known to be silent.
 pub(crate) async fn unless_silent<T>(replica: &Replica, peer: NodeId, request: impl Future<Output = T>) -> Option<T> {
     let (node, sent_at, mut request) = (&replica.node, replica.node.now(), Box::pin(request));
-    match node.environment.timeout(node.settings.no_vote() + delay_for_rank(replica), &mut request).await {
+    let is_known_silent = node.contacts.is_known_silent(peer, sent_at);
+    let wait = if is_known_silent { STAGGER } else { node.settings.no_vote() };
+    match node.environment.timeout(wait + delay_for_rank(replica), &mut request).await {
         None if node_silent_since(node, peer) > sent_at => Some(request.await),
+        None if !is_known_silent => {
+            node.contacts.record_silence(peer, node.now());
+            None
+        }
         response => response,
     }
 }

@@ -29,7 +29,9 @@ impl Groups {
         let node = Node::new(settings, node, environment, network, log, Metrics::new(registry), events);
         node.spawn("raft rounds", driver::run_rounds(Arc::downgrade(&node), node.environment.clone(), queue));
         node.spawn("raft ticks", driver::run_ticks(Arc::downgrade(&node)));
-        node.network.serve(Service::Raft, Arc::new(RaftHandler(Arc::downgrade(&node))));
+        for service in [Service::Raft, Service::RaftHeartbeats] {
+            node.network.serve(service, Arc::new(RaftHandler(Arc::downgrade(&node))));
+        }
         node.network.serve(Service::Snapshot, Arc::new(SnapshotHandler(Arc::downgrade(&node))));
         maintenance::start(&node);
         Arc::new(Groups(node))

@@ -98,19 +98,22 @@ impl Outgoing {
                     AppendKind::Heartbeat => node.settings.heartbeat(),
                     AppendKind::Entries | AppendKind::CatchUp => node.settings.append_timeout(batch.bytes),
                 };
-                node.spawn("raft appends", batch.deliver(node.clone(), to, timeout));
+                // Commit notices stay with the entries, whose packets they can share.
+                let has_heartbeats = kind == AppendKind::Heartbeat && batch.replies.iter().any(Option::is_some);
+                let service = if has_heartbeats { Service::RaftHeartbeats } else { Service::Raft };
+                node.spawn("raft appends", batch.deliver(node.clone(), to, service, timeout));
             }
         }
     }
 }
 
 impl Batch {
-    async fn deliver(self, node: Arc<Node>, to: NodeId, timeout: Duration) {
+    async fn deliver(self, node: Arc<Node>, to: NodeId, service: Service, timeout: Duration) {
         let Batch { mut messages, replies, .. } = self;
         let is_single = replies.len() == 1;
         let message = messages.pop_if(|_| is_single).unwrap_or_else(|| batch::join(&messages));
         drop(messages);
-        let responses = match node.call(to, Service::Raft, message, timeout).await {
+        let responses = match node.call(to, service, message, timeout).await {
             Ok(response) if is_single => vec![response],
             Ok(joined) => batch::split(joined).filter(|responses| responses.len() == replies.len()).unwrap_or_default(),
             Err(_) => Vec::new(),

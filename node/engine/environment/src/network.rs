@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Service {
-    /// Votes, appends and heartbeats of Raft groups.
+    /// Votes and appends of Raft groups.
     Raft = 1,
     /// Commands forwarded to the node that hosts a partition's leader, or any of its replicas.
     Forward = 2,
@@ -28,6 +28,8 @@ pub enum Service {
     Usage = 8,
     /// Calls on a WebSocket connection, sent to the node that holds it.
     WebSockets = 9,
+    /// Heartbeats of Raft groups. They must not wait behind large entries, or followers would replace a healthy leader.
+    RaftHeartbeats = 10,
 }
 
 /// The reason why a call to another node got no response. The receiver may still have processed the message, unless the

@@ -13,16 +13,19 @@ pub enum Lane {
     Forward = 2,
     /// Large messages, such as snapshot chunks.
     Bulk = 3,
+    /// Raft heartbeats, which stay small and timely while the urgent lane carries large entries.
+    Heartbeats = 4,
 }
 
 impl Lane {
     /// All traffic classes (lanes).
-    pub const ALL: [Lane; 3] = [Lane::Urgent, Lane::Forward, Lane::Bulk];
+    pub const ALL: [Lane; 4] = [Lane::Urgent, Lane::Forward, Lane::Bulk, Lane::Heartbeats];
 
     /// Returns the traffic class (lane) that carries a service's messages.
     pub fn of(service: Service) -> Lane {
         match service {
             Service::Raft | Service::Catalog => Lane::Urgent,
+            Service::RaftHeartbeats => Lane::Heartbeats,
             Service::Forward | Service::Caches => Lane::Forward,
             Service::Snapshot | Service::Conflicts | Service::Imports | Service::Usage | Service::WebSockets => {
                 Lane::Bulk
@@ -36,6 +39,7 @@ impl Lane {
             Lane::Urgent => "urgent",
             Lane::Forward => "forward",
             Lane::Bulk => "bulk",
+            Lane::Heartbeats => "heartbeats",
         }
     }
 
@@ -50,7 +54,7 @@ impl Lane {
 }
 
 /// All services, ordered by their number in the wire format.
-pub(crate) const SERVICES: [Service; 9] = [
+pub(crate) const SERVICES: [Service; 10] = [
     Service::Raft,
     Service::Forward,
     Service::Catalog,
@@ -60,6 +64,7 @@ pub(crate) const SERVICES: [Service; 9] = [
     Service::Imports,
     Service::Usage,
     Service::WebSockets,
+    Service::RaftHeartbeats,
 ];
 
 /// Returns the service that has this number in the wire format.
@@ -101,7 +106,7 @@ impl Default for Limits {
 impl Limits {
     pub(crate) fn handlers_max_of(&self, lane: Lane) -> usize {
         match lane {
-            Lane::Urgent | Lane::Forward => self.handlers_max,
+            Lane::Urgent | Lane::Forward | Lane::Heartbeats => self.handlers_max,
             Lane::Bulk => self.bulk_handlers_max,
         }
     }

@@ -36,7 +36,7 @@ pub(crate) struct LaneMetrics {
 
 /// The metrics of all traffic classes (lanes) between nodes.
 pub(crate) struct Metrics {
-    lanes: [LaneMetrics; 3],
+    lanes: [LaneMetrics; Lane::ALL.len()],
     /// Counts links that were refused because the peer failed the identity checks.
     pub refused_peers: Counter,
     pub refused_region_calls: Counter,
@@ -74,7 +74,7 @@ impl Metrics {
 
         let lanes = Lane::ALL.map(|lane| {
             let label = LaneLabel { lane: lane.name() };
-            let of = |counters: &[Counter; 3]| counters[lane.index()].clone();
+            let of = |counters: &[Counter; Lane::ALL.len()]| counters[lane.index()].clone();
             LaneMetrics {
                 sent_bytes: of(&sent_bytes),
                 received_bytes: of(&received_bytes),

@@ -14,7 +14,7 @@ const BACKOFF: Backoff = Backoff::from_millis(25, 500);
 pub(crate) struct Peer {
     node: NodeId,
     pub address: String,
-    lanes: [Mutex<Slot>; 3],
+    lanes: [Mutex<Slot>; Lane::ALL.len()],
 }
 
 /// The stream (link) to the peer for one traffic class. If there is none, the first call at or after `retry_at` opens

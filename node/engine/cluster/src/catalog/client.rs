@@ -16,6 +16,8 @@ use std::{sync::Arc, time::Duration};
 
 /// Timeout of one request to one node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time without a reply from one node before each request that looks for another leader.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// This node's replica of the catalog.
@@ -54,10 +56,7 @@ impl CatalogClient {
         let message = Message::Change(Box::new(change));
         loop {
             if let Some(Answer::Changed { outcome, revision }) = self.ask_leader(&message, deadline).await? {
-                let left = self.left(deadline)?;
-                if self.environment.timeout(left, self.copy.wait_for_revision(revision)).await.is_none() {
-                    return Err(ChangeError::DeadlinePassed);
-                }
+                self.wait_for_revision(revision, deadline).await?;
                 return Ok(outcome?);
             }
             self.environment.sleep(RETRY_DELAY).await;
@@ -68,12 +67,16 @@ impl CatalogClient {
     pub async fn refresh(&self, deadline: Deadline) -> Result<(), ChangeError> {
         loop {
             if let Some(Answer::Revision(revision)) = self.ask_leader(&Message::Revision, deadline).await? {
-                let left = self.left(deadline)?;
-                let reached = self.environment.timeout(left, self.copy.wait_for_revision(revision)).await;
-                return reached.ok_or(ChangeError::DeadlinePassed);
+                return self.wait_for_revision(revision, deadline).await;
             }
             self.environment.sleep(RETRY_DELAY).await;
         }
+    }
+
+    async fn wait_for_revision(&self, revision: u64, deadline: Deadline) -> Result<(), ChangeError> {
+        self.copy.record_reported(revision);
+        let reached = self.environment.timeout(self.left(deadline)?, self.copy.wait_for_revision(revision)).await;
+        reached.ok_or(ChangeError::DeadlinePassed)
     }
 
     fn left(&self, deadline: Deadline) -> Result<Duration, ChangeError> {
@@ -92,12 +95,10 @@ impl CatalogClient {
             };
             tried.push(node);
             let within = self.left(deadline)?.min(ATTEMPT_TIMEOUT);
-            let answer = if node == self.node {
-                // Boxed, because otherwise the future type of every caller would contain Raft's deeply nested futures.
-                Some(Box::pin(self.answer_as_leader(message, within)).await)
-            } else {
-                let reply = self.network.call(node, Service::Catalog, encode(message), within).await;
-                reply.ok().and_then(|bytes| decode::<Answer>(&bytes))
+            let answer = tokio::select! {
+                biased;
+                answer = self.ask(node, message, within) => answer,
+                leader = self.find_other_leader(node) => Some(Answer::NotLeader { leader: Some(leader) }),
             };
             match answer {
                 Some(Answer::NotLeader { leader }) => next = leader.filter(|leader| !tried.contains(leader)),
@@ -105,6 +106,34 @@ impl CatalogClient {
                 Some(answer) => return Ok(Some(answer)),
             }
         }
+    }
+
+    async fn ask(&self, node: NodeId, message: &Message, within: Duration) -> Option<Answer> {
+        if node == self.node {
+            // Boxed, because otherwise the future type of every caller would contain Raft's deeply nested futures.
+            return Some(Box::pin(self.answer_as_leader(message, within)).await);
+        }
+        decode(&self.network.call(node, Service::Catalog, encode(message), within).await.ok()?)
+    }
+
+    /// Returns another node than `silent` once it leads. A frozen or isolated node refuses nothing, so a request to it
+    /// would otherwise wait for its whole timeout.
+    async fn find_other_leader(&self, silent: NodeId) -> NodeId {
+        for round in 0_usize.. {
+            self.environment.sleep(PROBE_INTERVAL).await;
+            let others = Vec::from_iter(self.candidates().into_iter().filter(|node| *node != silent));
+            let mut asked = others.get(round % others.len().max(1)).copied();
+            // Ask a member, and then the leader that it names. That may be an old one, so only its own reply counts.
+            for _ in 0..2 {
+                let Some(node) = asked.take() else { break };
+                match self.ask(node, &Message::Revision, 2 * PROBE_INTERVAL).await {
+                    Some(Answer::Revision(_)) => return node,
+                    Some(Answer::NotLeader { leader }) => asked = leader.filter(|leader| *leader != silent),
+                    _ => {}
+                }
+            }
+        }
+        std::future::pending().await
     }
 
     fn likely_leader(&self) -> Option<NodeId> {

@@ -8,10 +8,7 @@ use stator_catalog::{
     Catalog,
     sync::{ChangeRing, Version},
 };
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// A node's local copy of the catalog. Its revision never decreases.
@@ -22,7 +19,7 @@ pub struct CatalogCopy {
     pub(super) snapshots: Snapshots,
     revision: watch::Sender<u64>,
     /// The newest catalog revision that another node has reported.
-    newest_reported: AtomicU64,
+    newest_reported: watch::Sender<u64>,
 }
 
 impl CatalogCopy {
@@ -32,7 +29,7 @@ impl CatalogCopy {
             ring: Mutex::default(),
             snapshots: Snapshots::default(),
             revision: watch::Sender::new(0),
-            newest_reported: AtomicU64::new(0),
+            newest_reported: watch::Sender::new(0),
         })
     }
 
@@ -47,12 +44,18 @@ impl CatalogCopy {
 
     /// Records that another node has this revision of the catalog.
     pub(crate) fn record_reported(&self, revision: u64) {
-        self.newest_reported.fetch_max(revision, Ordering::Relaxed);
+        self.newest_reported.send_if_modified(|newest| std::mem::replace(newest, revision.max(*newest)) < revision);
     }
 
     /// Returns the newest catalog revision that another node has reported.
     pub(crate) fn newest_reported(&self) -> u64 {
-        self.newest_reported.load(Ordering::Relaxed)
+        *self.newest_reported.borrow()
+    }
+
+    /// Waits until another node has reported a catalog that is newer than `revision`.
+    pub(crate) async fn wait_for_report_after(&self, revision: u64) {
+        // The sender lives as long as `self`.
+        _ = self.newest_reported.subscribe().wait_for(|newest| *newest > revision).await;
     }
 
     /// Returns a channel that receives the new revision whenever the catalog copy changes.

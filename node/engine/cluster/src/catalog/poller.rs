@@ -16,6 +16,8 @@ use std::{sync::Arc, time::Duration};
 
 /// Minimum time between two comparisons of digests, for each of which both nodes encode the whole catalog.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(300);
+/// A long poll that outlasts a newer catalog by this time is probably waiting for a frozen or isolated node.
+const OVERDUE_AFTER: Duration = Duration::from_millis(200);
 
 pub(super) struct Poller {
     client: Arc<CatalogClient>,
@@ -41,9 +43,11 @@ impl Poller {
         let mut nodes: Vec<NodeId> =
             members.iter().map(|member| member.node).chain(self.client.contacts.iter().copied()).collect();
         nodes.retain(|node| *node != self.client.node);
-        for _ in 0..nodes.len() {
+        for attempt in 0..nodes.len() {
             let node = nodes[self.next_node % nodes.len()];
-            match self.poll_node(node, &catalog).await {
+            // Later attempts get their whole timeout, because a snapshot may take long on any node.
+            let may_give_up = attempt == 0 && nodes.len() > 1;
+            match self.poll_node(node, &catalog, may_give_up).await {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => tracing::error!(
@@ -58,14 +62,24 @@ impl Poller {
     }
 
     /// Asks one node for a catalog newer than `base`, and publishes it. Returns `false` if the node does not respond.
-    async fn poll_node(&mut self, node: NodeId, base: &Catalog) -> Result<bool, SyncError> {
+    /// With `may_give_up`, it must respond soon after such a catalog is known to exist.
+    async fn poll_node(&mut self, node: NodeId, base: &Catalog, may_give_up: bool) -> Result<bool, SyncError> {
         let request = if base.identity().is_none() || self.needs_snapshot {
             Message::Watch { newer_than: base.revision() }
         } else {
             let with_digest = self.client.environment.clock.elapsed() >= self.next_digest;
             Message::WatchChanges { since: Version::of(base), with_digest }
         };
-        let snapshot = match self.ask(node, &request).await {
+        let overdue = async {
+            self.client.copy.wait_for_report_after(base.revision()).await;
+            self.client.environment.sleep(OVERDUE_AFTER).await;
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.ask(node, &request) => answer,
+            () = overdue, if may_give_up => None,
+        };
+        let snapshot = match answer {
             Some(Answer::CatalogChanges(changes)) => {
                 let applied = self.apply(&changes, base).await;
                 if applied.is_err() {

@@ -16,12 +16,37 @@ fn follower_campaigns_when_the_no_vote_period_ends_if_the_leaders_node_is_silent
 fn follower_waits_for_the_election_timeout_if_the_leaders_node_sends_other_messages() {
     run(async {
         let (fixture, last_contact_at) = (Fixture::follower(settings()).await, Instant::now());
-        while fixture.recorded(&[Kind::PreVote]).is_empty() {
-            fixture.peer(LEADER).ask(RequestBody::Term).await;
-            pause(200).await;
-        }
-        let waited = fixture.first(Kind::PreVote).await.at - last_contact_at;
+        fixture.on(&[2], &[Kind::Inquire], respond(Response::Active));
+        let waited = pre_vote_despite_other_messages(&fixture).await - last_contact_at;
         assert!((ms(2_000)..ms(2_600)).contains(&waited), "{waited:?}");
+    });
+}
+
+async fn pre_vote_despite_other_messages(fixture: &Fixture) -> Instant {
+    while fixture.recorded(&[Kind::PreVote]).is_empty() {
+        fixture.peer(LEADER).ask(RequestBody::Term).await;
+        pause(200).await;
+    }
+    fixture.first(Kind::PreVote).await.at
+}
+
+#[test]
+fn follower_campaigns_when_the_no_vote_period_ends_if_its_leader_has_restarted() {
+    run(async {
+        let (fixture, last_contact_at) = (Fixture::follower(settings()).await, Instant::now());
+        fixture.on(&[2], &[Kind::Inquire], respond(Response::NotLeading));
+        let waited = pre_vote_despite_other_messages(&fixture).await - last_contact_at;
+        assert!((ms(NO_VOTE_MS)..ms(NO_VOTE_MS + 50)).contains(&waited), "{waited:?}");
+    });
+}
+
+#[test]
+fn heartbeats_use_their_own_service_so_that_they_pass_large_entries() {
+    run(async {
+        let fixture = Fixture::leader(settings()).await;
+        pause(500).await;
+        fixture.clear_recorded();
+        assert_eq!(fixture.first(Kind::Heartbeat).await.service, stator_environment::Service::RaftHeartbeats);
     });
 }
 

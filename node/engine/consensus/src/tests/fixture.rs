@@ -54,6 +54,7 @@ pub enum Message {
 pub struct RecordedRequest {
     pub at: Instant,
     pub node: u64,
+    pub service: Service,
     pub message: Message,
     /// The bytes of the message after its header.
     pub rest: Bytes,
@@ -173,7 +174,7 @@ struct MockHandler {
 
 impl MockHandler {
     fn handle_request(&self, body: &Bytes) -> (Option<Bytes>, Duration) {
-        let (to, vote, message, rest) = if self.service == Service::Raft {
+        let (to, vote, message, rest) = if self.service != Service::Snapshot {
             let (request, rest) = decode_request(body).expect("the request should decode");
             (request.to, request.vote, Message::Raft(request.body), rest)
         } else {
@@ -183,7 +184,8 @@ impl MockHandler {
         if to != replica(self.number).0 {
             return (None, Duration::ZERO);
         }
-        self.script.lock().react(RecordedRequest { at: Instant::now(), node: self.number, message, rest, vote })
+        let (at, node, service) = (Instant::now(), self.number, self.service);
+        self.script.lock().react(RecordedRequest { at, node, service, message, rest, vote })
     }
 }
 
@@ -259,7 +261,7 @@ impl Fixture {
     pub async fn new(settings: Settings) -> Fixture {
         let mut fixture = Fixture { cluster: TestCluster::new(1, settings), script: Arc::default() };
         for number in 2..=5 {
-            for service in [Service::Raft, Service::Snapshot] {
+            for service in [Service::Raft, Service::RaftHeartbeats, Service::Snapshot] {
                 let handler = MockHandler { number, service, script: fixture.script.clone() };
                 fixture.cluster.port(number).serve(service, Arc::new(handler));
             }

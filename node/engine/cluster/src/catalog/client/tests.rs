@@ -72,6 +72,22 @@ fn isolated_catalog_leader_times_out_on_fresh_reads_and_changes() {
 }
 
 #[test]
+fn catalog_change_does_not_wait_for_an_isolated_leader_after_another_is_elected() {
+    for (sender, isolated) in [(2, 1), (4, 1), (4, 2), (4, 3)] {
+        run_test(async |cluster| {
+            cluster.add_voters(&[1, 2, 3]).await;
+            cluster.add(&[4]).await;
+            cluster.move_leader(CATALOG, isolated).await;
+            sleep(2 * SECOND).await;
+            cluster.network.isolate(isolated);
+            let (node, started) = (cluster.node(sender), Instant::now());
+            node.change(create(spec("t"), 1), node.deadline(LONG_TIMEOUT)).await.unwrap();
+            assert!(started.elapsed() < ms(1_300), "{sender} without {isolated}: {:?}", started.elapsed());
+        });
+    }
+}
+
+#[test]
 fn catalog_change_reaches_leader_despite_errors_from_other_members() {
     run_test(async |cluster| {
         cluster.add_voters(&[1, 2, 3]).await;
@@ -84,7 +100,7 @@ fn catalog_change_reaches_leader_despite_errors_from_other_members() {
             (Delivery::Late(ms(1)), vec![1, 3]),
             (names(1), vec![1, 2, 3]),
             (failed, vec![1, 2, 3]),
-            (Delivery::Lost, vec![1, 2, 3]),
+            (Delivery::Lost, vec![1, 3]),
         ];
         for (number, (delivery, expected_calls)) in cases.into_iter().enumerate() {
             cluster.network.take(Some);
