@@ -188,11 +188,12 @@ def test_change_backlog_stays_bounded_and_slow_region_catches_up(tmp_path):
         make_table(here, "busy")
         replicate(here, "busy")
 
-        # The sender transfers 1 MB of change records per round trip, and each write adds 0.8 MB.
+        # The sender transfers 1 MB of change records per round trip, and each write adds 0.8 MB, because its two
+        # images have nothing in common.
         away.proxy.delay_seconds = 0.4
-        item = {"h": {"S": "hot"}, "data": {"B": os.urandom(390_000)}}
         for number in range(600):
-            here.put_item(TableName="busy", Item=item | {"number": {"N": str(number)}})
+            item = {"h": {"S": "hot"}, "data": {"B": os.urandom(390_000)}, "number": {"N": str(number)}}
+            here.put_item(TableName="busy", Item=item)
         (region,) = home.node.ask("regions", "list")["regions"]
         assert region["waiting_changes"] < 400, "the backlog exceeds 256 MB"
 
