@@ -275,11 +275,13 @@ impl Builder<'_> {
         if !exists {
             self.build(mode, (&schema, &bounds, key_bytes), first.into()).await?;
         }
+        let mut checked = own.held.read().as_ref()?.changes;
         if let Some(quantizers) = self.better_quantizers(&schema, has_hash_key).await? {
             self.build(mode, (&schema, &bounds, key_bytes), quantizers).await?;
+            checked = 0;
         }
         let finish = |held: &mut HeldCodes| {
-            held.changes = 0;
+            held.changes = held.changes.saturating_sub(checked);
             own.is_complete.store(true, Ordering::Release);
             true
         };
@@ -353,6 +355,8 @@ impl Builder<'_> {
         quantizers.by_token.retain(|prefix, _| prefixes.contains(prefix));
         let mut is_changed = false;
         for prefix in prefixes {
+            let sample_bytes = SAMPLE_ROWS_MAX * schema.dimensions * size_of::<f32>();
+            self.shared.environment.throttle(sample_bytes, Priority::Normal).await;
             let (schema, sampled) = (schema.clone(), prefix.clone());
             let Some(better) = self.read(move |own, rows| retrain(own, rows, &schema, &sampled)).await? else {
                 continue;

@@ -64,7 +64,7 @@ impl Quantizer {
     /// by zero vectors or a few huge ones.
     pub fn new(function: DistanceFunction, dimensions: usize, sample: &[Vec<f32>]) -> Quantizer {
         let sample: Vec<Vec<f64>> = sample.iter().map(|vector| point(function, vector)).collect();
-        let center: Vec<f64> = (0..dimensions).map(|at| median(sample.iter().map(|point| point[at]))).collect();
+        let center: Vec<f64> = (0..dimensions).map(|at| quantile(0.5, sample.iter().map(|point| point[at]))).collect();
         // The top bit of a linear congruential generator, with Knuth's constants.
         let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
         let flips = std::iter::successors(Some(1), next).map(|state| if state >> 63 == 0 { 1.0 } else { -1.0 });
@@ -72,9 +72,10 @@ impl Quantizer {
         Quantizer { function, direction: normalized(center.clone()), center, flips }
     }
 
-    /// Returns the median distance of `sample` from the center. The errors of the codes are proportional to it.
+    /// Returns the distance from the center within which two thirds of `sample` lie. The errors of the codes are
+    /// proportional to it. The median would jump between two clusters of equal size.
     pub fn spread(&self, sample: &[Vec<f32>]) -> f64 {
-        median(sample.iter().map(|vector| length(&self.residual(vector))))
+        quantile(2.0 / 3.0, sample.iter().map(|vector| length(&self.residual(vector))))
     }
 
     /// Returns the number of words in a code.
@@ -237,10 +238,10 @@ fn length(vector: &[f64]) -> f64 {
     dot(vector, vector).sqrt()
 }
 
-fn median(values: impl Iterator<Item = f64>) -> f64 {
+fn quantile(share: f64, values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
-    let middle = values.len() / 2;
-    if values.is_empty() { 0.0 } else { *values.select_nth_unstable_by(middle, f64::total_cmp).1 }
+    let at = (values.len() as f64 * share) as usize;
+    if values.is_empty() { 0.0 } else { *values.select_nth_unstable_by(at, f64::total_cmp).1 }
 }
 
 fn pack(values: &[f32; WORD_BITS], is_set: impl Fn(f32) -> bool) -> u64 {
