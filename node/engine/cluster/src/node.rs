@@ -116,6 +116,7 @@ impl Node {
             copy: CatalogCopy::new(),
             replica: RwLock::new(None),
             contacts,
+            probes: Default::default(),
         });
         let replica_metrics = Arc::new(stator_replica::Metrics::new(registry));
         let replica_deps = stator_replica::ReplicaDeps {

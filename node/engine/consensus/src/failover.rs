@@ -8,14 +8,16 @@
 //! This module affects only speed. A campaign starts with a pre-vote, and `leases.rs` guards every vote.
 
 use crate::{
-    Member,
+    LogPosition, Member,
+    encoding::VoteRecord,
     leader_search::{ask, rank},
     node::Node,
     quiescence,
     replica::Replica,
-    wire::Response,
+    wire::{RequestBody, Response},
 };
 use parking_lot::Mutex;
+use stator_environment::NetworkError;
 use stator_item::NodeId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,6 +29,8 @@ const MARGIN: Duration = Duration::from_millis(5);
 const STAGGER: Duration = Duration::from_millis(30);
 /// Number of campaigns for one silence. The wait between them doubles.
 const CAMPAIGNS_MAX: u32 = 5;
+/// The followers of one node that ask their overdue leaders at once. Those may be overloaded.
+const INQUIRIES_MAX: usize = 64;
 /// For this long after one group has found a node silent, the other groups do not wait a whole period for it again.
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(10);
 
@@ -40,6 +44,8 @@ struct ContactTimes {
     received_at: BTreeMap<NodeId, Duration>,
     /// When a node was last found silent for the no-vote period, unless it has sent anything since.
     found_silent_at: BTreeMap<NodeId, Duration>,
+    /// The number of inquiries to overdue leaders that await a response.
+    inquiries: usize,
     ticked_at: Duration,
     /// The first tick after this node started or was paused. It could receive nothing before.
     resumed_at: Duration,
@@ -56,6 +62,14 @@ impl Contacts {
         let mut times = self.0.lock();
         times.received_at.insert(from, now);
         times.found_silent_at.remove(&from);
+    }
+
+    /// Runs an inquiry, unless too many are running.
+    async fn limit<T>(&self, inquiry: impl Future<Output = T>) -> Option<T> {
+        Some(self.0.lock()).filter(|times| times.inquiries < INQUIRIES_MAX)?.inquiries += 1;
+        let response = inquiry.await;
+        self.0.lock().inquiries -= 1;
+        Some(response)
     }
 
     fn record_silence(&self, peer: NodeId, now: Duration) {
@@ -161,26 +175,35 @@ async fn campaign_if_leader_denies(replica: Arc<Replica>, overdue_at: Duration) 
         if node.now() >= since + node.settings.no_vote() {
             continue;
         }
-        match ask(&replica, instance.read(|raft| raft.vote), instance.last().unwrap_or_default(), id, peer).await {
-            Ok(Response::NotLeading) if leader().is_some() => instance.campaign(),
-            Ok(_) => return,
-            Err(_) => {}
+        let (vote, last) = (instance.read(|raft| raft.vote), instance.last().unwrap_or_default());
+        match node.contacts.limit(ask(&replica, vote, last, id, peer)).await {
+            Some(Ok(Response::NotLeading)) if leader().is_some() => instance.campaign(),
+            Some(Ok(_)) => return,
+            Some(Err(_)) | None => {}
         }
     }
 }
 
-/// Runs a request to `peer`. Returns `None` early if that node then sends nothing at all for the no-vote period, or
-/// for a round trip if it is known to be silent.
-pub(crate) async fn unless_silent<T>(replica: &Replica, peer: NodeId, request: impl Future<Output = T>) -> Option<T> {
-    let (node, sent_at, mut request) = (&replica.node, replica.node.now(), Box::pin(request));
+/// Asks a member who leads. Returns `None` early if its node then sends nothing at all for the no-vote period, or for
+/// 30 ms if it is known to be silent.
+pub(crate) async fn ask_unless_silent(
+    replica: &Replica,
+    (vote, last): (VoteRecord, LogPosition),
+    to: Member,
+) -> Option<Result<Response, NetworkError>> {
+    let (node, sent_at, peer) = (&replica.node, replica.node.now(), to.1);
+    let (sender, timeout) = (node.clone(), node.settings.message_timeout());
+    // In its own task, so that a late response still counts as contact.
+    let request = async move { sender.request(to, vote, RequestBody::Inquire { last }, timeout).await };
+    let mut request = Box::pin(node.complete("raft inquiry", request));
     let is_known_silent = node.contacts.is_known_silent(peer, sent_at);
     let wait = if is_known_silent { STAGGER } else { node.settings.no_vote() };
     match node.environment.timeout(wait + delay_for_rank(replica), &mut request).await {
-        None if node_silent_since(node, peer) > sent_at => Some(request.await),
+        None if node_silent_since(node, peer) > sent_at => request.await,
         None if !is_known_silent => {
             node.contacts.record_silence(peer, node.now());
             None
         }
-        response => response,
+        response => response?,
     }
 }

@@ -14,7 +14,7 @@
 use crate::{
     LogPosition,
     encoding::VoteRecord,
-    failover::unless_silent,
+    failover::ask_unless_silent,
     node::Node,
     quiescence, receive,
     replica::Replica,
@@ -190,7 +190,7 @@ async fn check_leader(replica: &Replica) -> Option<NodeId> {
     if leader == replica.id {
         return None;
     }
-    let answer = unless_silent(replica, node, ask(replica, vote, last, leader, node)).await;
+    let answer = ask_unless_silent(replica, (vote, last), (leader, node)).await;
     if !matches!(answer, Some(Ok(Response::Quiescent | Response::Active))) {
         tracing::debug!(
             replica = replica.id.0,
@@ -235,7 +235,7 @@ async fn find_leader(replica: &Replica, silent: Option<NodeId>) {
 async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition, silent: Option<NodeId>) -> GroupState {
     let voters = replica.read(|raft| raft.members()).unwrap_or_default().voters;
     let others = voters.iter().filter(|(voter, node)| **voter != replica.id && Some(**node) != silent);
-    let answers = others.map(|(voter, node)| unless_silent(replica, *node, ask(replica, vote, last, *voter, *node)));
+    let answers = others.map(|(voter, node)| ask_unless_silent(replica, (vote, last), (*voter, *node)));
     let answers: Vec<Response> = join_all(answers).await.into_iter().flatten().filter_map(Result::ok).collect();
     let is_majority = answers.len() + usize::from(voters.contains_key(&replica.id)) > voters.len() / 2;
     if answers.contains(&Response::Active) {

@@ -7,7 +7,7 @@ use super::{
     state_machine::CatalogStateMachine,
 };
 use crate::{error::ChangeError, partition_client::Deadline};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use stator_catalog::{Change, ChangeId, Outcome, Stamp, encode_change};
 use stator_consensus::{ConsensusError, Group, ProposeError};
 use stator_environment::{Environment, Network, Service};
@@ -37,6 +37,26 @@ pub(crate) struct CatalogClient {
     pub replica: RwLock<Option<CatalogReplica>>,
     /// Nodes to contact while this node has no copy of the catalog.
     pub contacts: Vec<NodeId>,
+    pub probes: Mutex<Probes>,
+}
+
+/// The search for a new leader, which all waiting requests share. Times are on the monotonic clock.
+#[derive(Default)]
+pub(crate) struct Probes {
+    count: usize,
+    next_at: Duration,
+    /// The last node that answered as the leader, and when it was asked.
+    leader: Option<(NodeId, Duration)>,
+}
+
+impl Probes {
+    /// Returns the number of a new probe, unless another request has just started one.
+    fn start(&mut self, now: Duration) -> Option<usize> {
+        (now >= self.next_at).then(|| {
+            (self.count, self.next_at) = (self.count + 1, now + PROBE_INTERVAL);
+            self.count
+        })
+    }
 }
 
 impl CatalogClient {
@@ -119,21 +139,28 @@ impl CatalogClient {
     /// Returns another node than `silent` once it leads. A frozen or isolated node refuses nothing, so a request to it
     /// would otherwise wait for its whole timeout.
     async fn find_other_leader(&self, silent: NodeId) -> NodeId {
-        for round in 0_usize.. {
+        let since = self.environment.clock.elapsed();
+        loop {
             self.environment.sleep(PROBE_INTERVAL).await;
-            let others = Vec::from_iter(self.candidates().into_iter().filter(|node| *node != silent));
-            let mut asked = others.get(round % others.len().max(1)).copied();
+            let now = self.environment.clock.elapsed();
+            let turn = self.probes.lock().start(now);
+            let others = || Vec::from_iter(self.candidates().into_iter().filter(|node| *node != silent));
+            let mut asked = turn.and_then(|turn| others().get(turn.checked_rem(others().len())?).copied());
             // Ask a member, and then the leader that it names. That may be an old one, so only its own reply counts.
             for _ in 0..2 {
                 let Some(node) = asked.take() else { break };
                 match self.ask(node, &Message::Revision, 2 * PROBE_INTERVAL).await {
-                    Some(Answer::Revision(_)) => return node,
+                    Some(Answer::Revision(_)) => self.probes.lock().leader = Some((node, now)),
                     Some(Answer::NotLeader { leader }) => asked = leader.filter(|leader| *leader != silent),
                     _ => {}
                 }
             }
+            if let Some((leader, _)) =
+                self.probes.lock().leader.filter(|(leader, at)| *leader != silent && *at >= since)
+            {
+                return leader;
+            }
         }
-        std::future::pending().await
     }
 
     fn likely_leader(&self) -> Option<NodeId> {

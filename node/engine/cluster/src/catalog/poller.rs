@@ -28,11 +28,13 @@ pub(super) struct Poller {
     next_digest: Duration,
     /// Whether changes led to a wrong catalog, so that only a snapshot can repair the copy.
     needs_snapshot: bool,
+    /// The revision at which an overdue poll was last given up. Further polls wait, because every node may be slow.
+    gave_up_at: Option<u64>,
 }
 
 impl Poller {
     pub fn new(client: Arc<CatalogClient>, metrics: Arc<Metrics>) -> Poller {
-        Poller { client, metrics, next_node: 0, next_digest: Duration::ZERO, needs_snapshot: false }
+        Poller { client, metrics, next_node: 0, next_digest: Duration::ZERO, needs_snapshot: false, gave_up_at: None }
     }
 
     /// Polls the node selected by `next_node` for a newer catalog. Advances `next_node` if that node does not respond
@@ -43,11 +45,9 @@ impl Poller {
         let mut nodes: Vec<NodeId> =
             members.iter().map(|member| member.node).chain(self.client.contacts.iter().copied()).collect();
         nodes.retain(|node| *node != self.client.node);
-        for attempt in 0..nodes.len() {
+        for _ in 0..nodes.len() {
             let node = nodes[self.next_node % nodes.len()];
-            // Later attempts get their whole timeout, because a snapshot may take long on any node.
-            let may_give_up = attempt == 0 && nodes.len() > 1;
-            match self.poll_node(node, &catalog, may_give_up).await {
+            match self.poll_node(node, &catalog).await {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => tracing::error!(
@@ -62,8 +62,7 @@ impl Poller {
     }
 
     /// Asks one node for a catalog newer than `base`, and publishes it. Returns `false` if the node does not respond.
-    /// With `may_give_up`, it must respond soon after such a catalog is known to exist.
-    async fn poll_node(&mut self, node: NodeId, base: &Catalog, may_give_up: bool) -> Result<bool, SyncError> {
+    async fn poll_node(&mut self, node: NodeId, base: &Catalog) -> Result<bool, SyncError> {
         let request = if base.identity().is_none() || self.needs_snapshot {
             Message::Watch { newer_than: base.revision() }
         } else {
@@ -77,7 +76,10 @@ impl Poller {
         let answer = tokio::select! {
             biased;
             answer = self.ask(node, &request) => answer,
-            () = overdue, if may_give_up => None,
+            () = overdue, if self.gave_up_at != Some(base.revision()) => {
+                self.gave_up_at = Some(base.revision());
+                None
+            }
         };
         let snapshot = match answer {
             Some(Answer::CatalogChanges(changes)) => {
