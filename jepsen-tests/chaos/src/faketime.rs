@@ -13,6 +13,23 @@ const LIBRARIES: [&str; 3] = [
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
+/// How a wall clock differs from the correct one, starting now.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockError {
+    pub offset_seconds: f64,
+    pub speed: f64,
+}
+
+impl ClockError {
+    pub const NONE: ClockError = ClockError { offset_seconds: 0.0, speed: 1.0 };
+
+    /// Returns libfaketime's syntax for a process of this age. The library applies a speed to all the time since the
+    /// process started, and keeps the last speed if none is given (`findings/libfaketime-keeps-a-removed-speed.sh`).
+    fn setting(self, age_seconds: f64) -> String {
+        format!("{:+.0}s x{}", self.offset_seconds - (self.speed - 1.0) * age_seconds, self.speed)
+    }
+}
+
 /// Controls the wall clock of one node.
 #[derive(Clone, Debug)]
 pub struct ClockControl {
@@ -39,14 +56,30 @@ impl ClockControl {
 
     pub fn environment_of(&self) -> Vec<(String, String)> {
         // Write the file with the clock offset now, because it must exist before the node starts.
-        let _ = self.set("+0s");
+        let _ = self.correct();
         vec![("FAKETIME_TIMESTAMP_FILE".to_owned(), self.file.display().to_string())]
     }
 
-    /// Sets the clock offset in libfaketime's syntax: `+60s`, `-60s`, `+0s x2` (double speed) or `+0s` (correct time).
-    pub fn set(&self, offset: &str) -> Result<(), Error> {
+    pub fn correct(&self) -> Result<(), Error> {
+        self.set(ClockError::NONE, 0.0)
+    }
+
+    /// Sets the clock of a node whose process started `age_seconds` ago.
+    pub fn set(&self, error: ClockError, age_seconds: f64) -> Result<(), Error> {
         let new = self.file.with_extension("new");
-        let written = fs::write(&new, format!("{offset}\n")).and_then(|()| fs::rename(&new, &self.file));
+        let written = fs::write(&new, error.setting(age_seconds) + "\n").and_then(|()| fs::rename(&new, &self.file));
         written.map_err(Error::io("set a node's clock"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_for_an_old_process_changes_the_speed_without_a_jump_and_always_names_the_speed() {
+        let setting = |offset_seconds, speed| ClockError { offset_seconds, speed }.setting(1_000.0);
+        let settings = [setting(0.0, 2.0), setting(0.0, 0.5), setting(-60.0, 1.0), setting(0.0, 1.0)];
+        assert_eq!(settings, ["-1000s x2", "+500s x0.5", "-60s x1", "+0s x1"]);
     }
 }

@@ -26,7 +26,7 @@ pub async fn heal_all(cluster: &mut Cluster) -> Result<(), Error> {
     cluster.heal_network()?;
     for node_index in cluster.members() {
         if cluster.plan.clocks {
-            ClockControl::of(cluster.directory.path(), node_index).set("+0s")?;
+            ClockControl::of(cluster.directory.path(), node_index).correct()?;
         }
         if cluster.plan.disks {
             DiskControl::of(cluster.directory.path(), node_index).set(DiskMode::Healthy)?;

@@ -15,6 +15,13 @@ pub fn start_time(pid: u32) -> Option<u64> {
     stat_field(pid, 22)?.parse().ok()
 }
 
+/// Returns the time since a process started, in seconds.
+pub fn age_seconds(pid: u32) -> Option<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let uptime: f64 = fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.parse().ok()?;
+    Some(uptime - start_time(pid)? as f64 / TICKS_PER_SECOND)
+}
+
 /// Returns the one-letter state of a process. `T` means stopped by a signal.
 pub fn state(pid: u32) -> Option<char> {
     stat_field(pid, 3)?.chars().next()
@@ -60,7 +67,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("create a temporary directory");
         let mut process = Process::new(command(["sleep", "600"]), Some(directory.path().join("log")));
         let pid = process.start().expect("spawn sleep");
-        assert!(process.is_running() && start_time(pid).is_some());
+        assert!(process.is_running() && age_seconds(pid).is_some_and(|age| (-1.0..600.0).contains(&age)));
         process.signal(Signal::STOP).expect("the process is running");
         while state(pid) != Some('T') {
             tokio::time::sleep(Duration::from_millis(20)).await;

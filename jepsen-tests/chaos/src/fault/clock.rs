@@ -4,29 +4,32 @@ use super::{Fault, Target};
 use crate::{
     cluster::{Cluster, probe},
     error::Error,
-    faketime::ClockControl,
+    faketime::{ClockControl, ClockError},
+    process::age_seconds,
     rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
 
 /// Clock offsets, chosen to be within the clock skew that request signatures tolerate.
-const JUMPS: [&str; 2] = ["+60s", "-60s"];
-const SPEEDS: [&str; 2] = ["+0s x2", "+0s x0.5"];
+const JUMPS: [ClockError; 2] =
+    [ClockError { offset_seconds: 60.0, speed: 1.0 }, ClockError { offset_seconds: -60.0, speed: 1.0 }];
+const SPEEDS: [ClockError; 2] =
+    [ClockError { offset_seconds: 0.0, speed: 2.0 }, ClockError { offset_seconds: 0.0, speed: 0.5 }];
 
 pub(super) struct Clock {
-    choices: &'static [&'static str],
+    choices: &'static [ClockError],
     node_index: usize,
-    setting: &'static str,
+    error: ClockError,
     seen: Option<String>,
 }
 
 impl Clock {
     pub fn jump() -> Clock {
-        Clock { choices: &JUMPS, node_index: 0, setting: "", seen: None }
+        Clock { choices: &JUMPS, node_index: 0, error: ClockError::NONE, seen: None }
     }
 
     pub fn drift() -> Clock {
-        Clock { choices: &SPEEDS, node_index: 0, setting: "", seen: None }
+        Clock { choices: &SPEEDS, node_index: 0, error: ClockError::NONE, seen: None }
     }
 }
 
@@ -39,14 +42,20 @@ async fn date(address: &str) -> Option<String> {
 
 impl Fault for Clock {
     fn describe(&self) -> String {
-        format!("the wall clock of node {} is set to {}", self.node_index + 1, self.setting)
+        let (node, ClockError { offset_seconds, speed }) = (self.node_index + 1, self.error);
+        if offset_seconds == 0.0 {
+            format!("the wall clock of node {node} runs at {speed} times its speed")
+        } else {
+            format!("the wall clock of node {node} jumps by {offset_seconds:+} s")
+        }
     }
 
     fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.node_index = Target::One.choose_one(cluster, rng);
-            self.setting = rng.pick(self.choices).copied().unwrap_or("+0s");
-            ClockControl::of(cluster.directory.path(), self.node_index).set(self.setting)
+            self.error = rng.pick(self.choices).copied().unwrap_or(ClockError::NONE);
+            let age = cluster.nodes[self.node_index].process.pid().and_then(age_seconds).unwrap_or(0.0);
+            ClockControl::of(cluster.directory.path(), self.node_index).set(self.error, age)
         })
     }
 
@@ -60,7 +69,7 @@ impl Fault for Clock {
             let differing = own.zip(correct).filter(|(own, correct)| own != correct);
             self.seen =
                 differing.map(|(own, correct)| format!("the node's clock showed {own} when the time was {correct}"));
-            ClockControl::of(cluster.directory.path(), self.node_index).set("+0s")
+            ClockControl::of(cluster.directory.path(), self.node_index).correct()
         })
     }
 
