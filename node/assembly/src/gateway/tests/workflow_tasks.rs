@@ -152,9 +152,14 @@ async fn send_during_an_election_is_retried_and_stored_once() {
     let send = json!({"QueueUrl": url, "MessageBody": "a"});
     nodes.services(1).run("sqs:sendMessage", &send).await;
     let (metric, mut retries) = ("stator_workflow_task_request_retries_total", 0.0);
-    for killed in 1..=3 {
+    let partitions = Vec::from_iter(nodes.node(1).replicas().iter().map(|replica| replica.description().id));
+    for partition in &partitions {
         // The group stays active. A quiescent one has no lease to wait for.
         tokio::time::sleep(Duration::from_secs(5)).await;
+        let leads = |id: &u64| {
+            nodes.node(*id).replicas().iter().any(|it| it.description().id == *partition && it.leadership().leads)
+        };
+        let killed = (1..=3).find(leads).expect("the partition has a leader");
         nodes.kill(killed);
         let before = nodes.metric(metric);
         nodes.services(killed % 3 + 1).run("sqs:sendMessage", &send).await;
@@ -165,5 +170,5 @@ async fn send_during_an_election_is_retried_and_stored_once() {
     tokio::time::sleep(Duration::from_secs(10)).await;
     let receive = json!({"QueueUrl": url, "MaxNumberOfMessages": 10});
     let received = nodes.services(1).run("sqs:receiveMessage", &receive).await;
-    assert_eq!(received["Messages"].as_array().map(Vec::len), Some(4));
+    assert_eq!(received["Messages"].as_array().map(Vec::len), Some(1 + partitions.len()));
 }
