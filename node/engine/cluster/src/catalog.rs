@@ -11,7 +11,6 @@ pub(crate) mod updates;
 mod watcher;
 
 pub(crate) use client::{CatalogClient, wake};
-pub use copy::CatalogCopy;
 pub(crate) use messages::{Answer, Message, decode, encode};
 pub use messages::{ReplicaReport, Report};
 pub use state_machine::stored_catalog;

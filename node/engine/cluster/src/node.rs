@@ -3,7 +3,7 @@
 use crate::{
     accelerators::Accelerators,
     capacity_grants::CapacityRequester,
-    catalog::{CatalogClient, CatalogCopy, CatalogWatcher},
+    catalog::{CatalogClient, CatalogWatcher},
     clock::ClusterClock,
     disk::Disk,
     error::{ChangeError, ClusterError},
@@ -20,7 +20,7 @@ use crate::{
     settings::Settings,
     watchdog::Watchdog,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::{CatalogRefusal, Change, ClusterIdentity, FIRST_NODE, FIRST_REPLICA, NodeInfo};
 use stator_consensus::{Activity, Failure, Groups};
@@ -109,15 +109,7 @@ impl Node {
         let groups =
             Groups::new(deps.consensus_settings, node, environment.clone(), network.clone(), log.clone(), registry);
         environment.tasks.spawn("failure", Box::pin(propagate_failure(groups.failure(), failure.clone())));
-        let client = Arc::new(CatalogClient {
-            node,
-            environment: environment.clone(),
-            network: network.clone(),
-            copy: CatalogCopy::new(),
-            replica: RwLock::new(None),
-            contacts,
-            probes: Default::default(),
-        });
+        let client = Arc::new(CatalogClient::new(node, environment.clone(), network.clone(), contacts));
         let replica_metrics = Arc::new(stator_replica::Metrics::new(registry));
         let replica_deps = stator_replica::ReplicaDeps {
             groups: groups.clone(),

@@ -37,12 +37,12 @@ pub(crate) struct CatalogClient {
     pub replica: RwLock<Option<CatalogReplica>>,
     /// Nodes to contact while this node has no copy of the catalog.
     pub contacts: Vec<NodeId>,
-    pub probes: Mutex<Probes>,
+    probes: Mutex<Probes>,
 }
 
 /// The search for a new leader, which all waiting requests share. Times are on the monotonic clock.
 #[derive(Default)]
-pub(crate) struct Probes {
+struct Probes {
     count: usize,
     next_at: Duration,
     /// The last node that answered as the leader, and when it was asked.
@@ -60,6 +60,11 @@ impl Probes {
 }
 
 impl CatalogClient {
+    pub fn new(node: NodeId, environment: Environment, network: Arc<dyn Network>, contacts: Vec<NodeId>) -> Self {
+        let (copy, replica, probes) = (CatalogCopy::new(), RwLock::new(None), Mutex::default());
+        CatalogClient { node, environment, network, copy, replica, contacts, probes }
+    }
+
     pub fn replica(&self) -> Option<CatalogReplica> {
         self.replica.read().clone()
     }
