@@ -459,6 +459,7 @@ def catalog_leader(cluster):
     return next((node for node in cluster.nodes for address in addresses if address in node.endpoint), None)
 
 
+@pytest.mark.slow
 def test_import_and_bulk_put_resume_mid_object_with_exact_counts_after_failover(
     nodes, bucket, table_name, s3, s3_proxy
 ):

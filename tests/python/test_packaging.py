@@ -49,7 +49,7 @@ def test_deployment_files_reference_current_version(file):
     assert set(re.findall(r"stator[:_](\d+\.\d+\.\d+)", (ROOT / file).read_text())) == {VERSION}
 
 
-@pytest.mark.parametrize("url", ["", "https://git.example.com/stator"])
+@pytest.mark.parametrize("url", [pytest.param("", marks=pytest.mark.slow), "https://git.example.com/stator"])
 def test_pip_deb_and_npm_packages_built_from_a_stub_binary_can_run_it(tmp_path, url):
     binary, dist = tmp_path / "small", tmp_path / "dist"
     output("g++", "-x", "c++", "-o", binary, "-", input=SMALL_PROGRAM.replace("VERSION", VERSION))
