@@ -3,6 +3,7 @@
 import math
 import random
 import re
+from pathlib import Path
 
 import pytest
 
@@ -304,3 +305,13 @@ def test_search_is_approximate_for_many_vectors_also_after_a_restart_and_a_split
         check_searches()
     finally:
         cluster.kill()
+
+
+def test_example_in_the_docs_prints_the_documented_results(client, monkeypatch, capsys):
+    page = (Path(__file__).parents[2] / "docs/services/vector-search.md").read_text()
+    (example,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    with monkeypatch.context() as patch:
+        patch.setattr("boto3.client", lambda _: client)
+        exec(example, {})
+    client.delete_table(TableName="articles")
+    assert capsys.readouterr().out == example.rpartition("  # ")[2]
