@@ -29,7 +29,7 @@ const MARGIN: Duration = Duration::from_millis(5);
 const STAGGER: Duration = Duration::from_millis(30);
 /// Number of campaigns for one silence. The wait between them doubles.
 const CAMPAIGNS_MAX: u32 = 5;
-/// The followers of one node that ask their overdue leaders at once. Those may be overloaded.
+/// Maximum number of concurrent inquiries from this node to overdue leaders, which may be overloaded.
 const INQUIRIES_MAX: usize = 64;
 /// For this long after one group has found a node silent, the other groups do not wait a whole period for it again.
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(10);
@@ -101,6 +101,7 @@ pub(crate) fn record_tick(node: &Node) {
 pub(crate) struct Failover {
     /// The start of the silence of the leader's node.
     node_silent_since: Mutex<Option<Duration>>,
+    /// When the leader's next append became overdue, whether or not its node was silent.
     overdue_at: Mutex<Option<Duration>>,
 }
 
@@ -185,7 +186,7 @@ async fn campaign_if_leader_denies(replica: Arc<Replica>, overdue_at: Duration) 
 }
 
 /// Asks a member who leads. Returns `None` early if its node then sends nothing at all for the no-vote period, or for
-/// 30 ms if it is known to be silent.
+/// 30 ms if it is known to be silent. The delay for this replica's rank is added to both.
 pub(crate) async fn ask_unless_silent(
     replica: &Replica,
     (vote, last): (VoteRecord, LogPosition),

@@ -38,7 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const PAGE_BYTES: usize = 1 << 20;
 /// A center is the median of a sample of this size.
 const SAMPLE_ROWS_MAX: usize = 128;
-/// How often the centers are checked while as many rows change as there are.
+/// The centers are checked each time that the rows written reach the number of vectors divided by this.
 const CHECKS_PER_REPLACEMENT: usize = 8;
 /// After this many retries without memory (ten minutes), a build finds out again how much each vector takes.
 const MEMORY_RETRIES_MAX: usize = 60;
@@ -93,6 +93,7 @@ pub(crate) struct ReplicaCodes {
     lacks_memory: AtomicBool,
     /// The memory for each vector when codes last did not fit, so that the next build need not find that out again.
     vector_bytes: AtomicUsize,
+    /// The number of builds that found no memory. See `MEMORY_RETRIES_MAX`.
     memory_retries: AtomicUsize,
 }
 

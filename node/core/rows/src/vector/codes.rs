@@ -105,7 +105,7 @@ pub enum ScanOrder {
     Key {
         /// Vectors that are probably farther away than this are left out.
         distance_max: Option<f64>,
-        /// That of the preceding scan by distance.
+        /// Whether to use wide bounds. Pass `Candidates::is_wide` of the preceding scan by distance.
         is_wide: bool,
     },
 }
