@@ -36,6 +36,7 @@ pub(crate) mod sweep;
 mod transaction_retries;
 mod transactions;
 mod triggers;
+mod vectors;
 
 pub use list::*;
 

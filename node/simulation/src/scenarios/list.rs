@@ -329,6 +329,10 @@ scenarios! {
     INDEX_KEYS = "index-keys", indexes::index_keys;
     /// The same vectors are searched with each distance function.
     DISTANCES = "distances", indexes::distances;
+    /// Thousands of vectors are searched, replaced or deleted while a node crashes, and searched again after a split.
+    APPROXIMATE_SEARCH = "approximate-search", vectors::approximate_search;
+    /// The codes of a vector index outgrow their memory, and the index then becomes too small to need them.
+    SEARCH_WITHOUT_MEMORY = "search-without-memory", vectors::search_without_memory;
     /// Time to live is enabled on many expired items while their leader crashes. It is then disabled, and enabled on
     /// another attribute.
     LATE_TIME_TO_LIVE = "late-time-to-live", indexes::late_time_to_live;
