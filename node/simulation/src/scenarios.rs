@@ -16,6 +16,7 @@ pub(crate) mod context;
 mod damage;
 mod disks;
 mod entries;
+mod failover;
 mod impairments;
 mod indexes;
 mod leases;

@@ -51,6 +51,10 @@ scenarios! {
     LEADER_CANNOT_RECEIVE = "leader-cannot-receive", outages::leader_cannot_receive;
     /// A leader can receive messages, but cannot send any.
     LEADER_CANNOT_SEND = "leader-cannot-send", outages::leader_cannot_send;
+    /// The node that leads the catalog and a table is killed, restarted, paused or isolated, and gets requests.
+    FAILOVER = "failover", failover::active_groups;
+    /// The same while the table's Raft groups are quiescent.
+    QUIESCENT_FAILOVER = "quiescent-failover", failover::quiescent_groups;
     /// A read finds a transaction's write intent. Before the read looks up the outcome, the transaction finishes and
     /// its commit record is deleted.
     FORGOTTEN_COMMIT = "forgotten-commit", transactions::forgotten_commit;
