@@ -7,7 +7,8 @@ use crate::cluster::Cluster;
 use bytes::Bytes;
 use stator_catalog::{Catalog, Member, PartitionDescription, learners, recovery::history_hash, voters};
 use stator_cluster::ReplicaDigest;
-use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
+use stator_consensus::check_log;
+use stator_environment::{Direction, DiskError, Family, KeyRange, RaftLog, Rows};
 use stator_item::{NodeId, PartitionId, key::row_key_position};
 use stator_replica::{check_stored, check_stored_indexes, stored_partitions};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
@@ -101,6 +102,18 @@ pub fn integrity_errors(cluster: &Cluster) -> Vec<String> {
         findings.into_iter().map(move |finding| format!("node {id}: {finding}"))
     };
     found.flat_map(describe).collect()
+}
+
+/// Returns the gaps, undecodable entries and wrong terms that `stator check` would find in the Raft logs of a node. The
+/// node must be down.
+pub(crate) fn log_errors(cluster: &Cluster, id: NodeId) -> Vec<String> {
+    let Some(log) = cluster.disk(id, |disk| disk.log.clone()) else { return Vec::new() };
+    let of_replica = |replica| {
+        let checked = check_log(&*log, replica, None, &|_| None);
+        let findings = checked.map_or_else(|error| vec![error.to_string()], |checked| checked.findings);
+        findings.into_iter().map(move |finding| format!("node {id}, log of replica {replica}: {finding}"))
+    };
+    log.replicas().into_iter().flat_map(of_replica).collect()
 }
 
 /// Describes the replicas whose state digests differ although they have applied the same entries.

@@ -44,6 +44,8 @@ scenarios! {
     MISSING_ITEM = "missing-item", caches::missing_item;
     /// All nodes lose power right after a write is acknowledged, while disk syncs are slow.
     LOST_POWER = "lost-power", outages::lost_power;
+    /// Two nodes discard the catalog's history while the third is down, and then lose power.
+    DISCARDED_CATALOG_HISTORY = "discarded-catalog-history", outages::discarded_catalog_history;
     /// A leader crashes right after acknowledging a write, and its successor immediately gets a write that depends on
     /// that one.
     NEW_LEADER = "new-leader", outages::new_leader;
@@ -254,6 +256,8 @@ scenarios! {
     /// Kinesis mappings use starting positions, filters and windows. One is disabled, updated, denied access and
     /// deleted, and the others outlive their stream.
     KINESIS_MAPPING_LIFECYCLE = "kinesis-mapping-lifecycle", triggers::kinesis_mapping_lifecycle;
+    /// A Kinesis mapping cannot save its position for a minute, and is later disabled while the clock jumps a day.
+    KINESIS_MAPPING_BEHIND = "kinesis-mapping-behind", triggers::kinesis_mapping_behind;
     /// A trigger starts at the latest record, and is disabled, enabled and deleted. Another trigger outlives its
     /// stream.
     TRIGGER_LIFECYCLE = "trigger-lifecycle", triggers::trigger_lifecycle;

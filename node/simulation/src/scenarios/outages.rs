@@ -2,12 +2,14 @@
 
 use super::{
     ScenarioResult,
+    api_client::create_streamed_table,
     context::{
-        ELECTED_WITHIN, READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, is_condition_refused,
+        ELECTED_WITHIN, LONG_TIMEOUT, READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, is_condition_refused,
         never_quiescent, run_scenario,
     },
 };
-use crate::cluster::NODE_TIMEOUT;
+use crate::{cluster::NODE_TIMEOUT, replicas::log_errors};
+use stator_cluster::erasure;
 use stator_item::NodeId;
 use std::{sync::Arc, time::Duration};
 
@@ -35,6 +37,7 @@ pub(super) fn lost_power(seed: u64) -> ScenarioResult {
             let written = ctx.last();
             TABLE_NODES.into_iter().for_each(|node| ctx.cluster.crash(node));
             for node in TABLE_NODES {
+                result.violations.extend(log_errors(&ctx.cluster, node));
                 ctx.cluster.set_disk_speed(node, Duration::from_millis(5));
                 let _starts_in_background = ctx.cluster.launch(node);
             }
@@ -46,6 +49,31 @@ pub(super) fn lost_power(seed: u64) -> ScenarioResult {
             result.record(is_lost.then(|| {
                 format!("the write of {written} was acknowledged, but after a power loss a read returned {read:?}")
             }));
+        }
+        result
+    })
+}
+
+/// The third node can then get the new table only from a snapshot, and the others only from their own.
+pub(super) fn discarded_catalog_history(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let (mut result, [first, second, behind]) = (ScenarioResult::default(), TABLE_NODES);
+        ctx.cluster.crash(behind);
+        create_streamed_table(ctx, "later", "KEYS_ONLY").await;
+        tokio::time::sleep(ELECTED_WITHIN).await;
+        for node in [first, second].into_iter().filter_map(|id| ctx.cluster.node(id)) {
+            let discarded = erasure::discard_history(&node, node.catalog().revision()).await;
+            result.record(discarded.err().map(|error| format!("node {} kept the history: {error}", node.id())));
+        }
+        [first, second].into_iter().for_each(|node| ctx.cluster.crash(node));
+        for node in TABLE_NODES {
+            let _starts_in_background = ctx.cluster.launch(node);
+        }
+        for id in TABLE_NODES {
+            let has_table =
+                |ctx: &ScenarioContext| ctx.cluster.node(id).is_some_and(|it| it.catalog().table("later").is_some());
+            let is_missing = !ctx.wait_until(LONG_TIMEOUT, has_table).await;
+            result.record(is_missing.then(|| format!("node {id} lacks the new table")));
         }
         result
     })

@@ -11,7 +11,7 @@ pub(super) use changes::{
     changed_trigger, denied_trigger, mapping_before_stream, result_at_stream_end, saved_positions, trigger_behind,
 };
 pub(super) use failures::{denied_destination, destinations, failing_calls, many_calls, own_destination};
-pub(super) use kinesis::{kinesis_destinations, kinesis_mapping_lifecycle};
+pub(super) use kinesis::{kinesis_destinations, kinesis_mapping_behind, kinesis_mapping_lifecycle};
 pub(super) use leadership::{call_delays_transfer, call_of_isolated_leader};
 pub(super) use splits::{expiry_after_split, merge_trigger, split_trigger, split_window};
 
@@ -143,9 +143,10 @@ pub(super) fn discarded_records(seed: u64) -> ScenarioResult {
         let destinations = [
             Destination::Table(ScenarioContext::TABLE.to_owned()),
             Destination::Function(arn(HEALTHY)),
-            // These two on-failure destinations reject every report. That must not block the triggers that use them.
+            // These on-failure destinations reject every report. That must not block the triggers that use them.
             Destination::Function(arn(BROKEN)),
             Destination::Table("missing".to_owned()),
+            Destination::Bucket("missing".to_owned()),
         ];
         for (number, destination) in (1..).zip(destinations) {
             let function = MappingSettings::new(arn(&format!("{number}-{BROKEN}")));
@@ -170,7 +171,7 @@ pub(super) fn discarded_records(seed: u64) -> ScenarioResult {
             .record((kept.len() != 10).then(|| format!("expected 10 records in the destination table, got {kept:?}")));
         // A trigger whose on-failure destination keeps failing must drop the report and move on to the next record.
         write(ctx, 10..11).await;
-        for function in [3, 4].map(|number| format!("{number}-{BROKEN}")) {
+        for function in [3, 4, 5].map(|number| format!("{number}-{BROKEN}")) {
             let is_called =
                 |ctx: &ScenarioContext| ctx.cluster.world.deliveries(&arn(&function)).iter().any(|one| one.v == 10);
             let has_gone_on = ctx.wait_until(10 * LONG_TIMEOUT, is_called).await;

@@ -2,6 +2,7 @@
 
 use super::{calling, calls, received};
 use crate::{
+    disk::HANGS,
     events::{
         ROLE,
         api::{Api, Request},
@@ -11,7 +12,7 @@ use crate::{
     scenarios::{
         ScenarioResult,
         api_client::{change, check_eq, number},
-        consumers::SINGLE_NODE,
+        consumers::{DAY_MS, SINGLE_NODE},
         context::{LONG_TIMEOUT, ScenarioContext, never_quiescent, run_scenario_on},
     },
 };
@@ -214,4 +215,33 @@ async fn check_changes(fixture: &Fixture<'_>, result: &mut ScenarioResult) {
     sleep(SETTLED_WITHIN).await;
     let last = ctx.cluster.world.deliveries(&functions::arn(&remaining)).last().map(|it| it.v);
     result.record(check_eq("last value after the stream was re-created", last, Some(4)));
+}
+
+/// Records may be repeated after a save has timed out. None may expire because of a jump of the clock.
+pub(in crate::scenarios) fn kinesis_mapping_behind(seed: u64) -> ScenarioResult {
+    run_scenario_on(&SINGLE_NODE, seed, never_quiescent(), async |ctx| {
+        let (fixture, mut result) = (Fixture::new(ctx).await, ScenarioResult::default());
+        let (function, node) = (format!("behind-{HEALTHY}"), SINGLE_NODE[0]);
+        fixture.create_functions(std::slice::from_ref(&function)).await;
+        let settings = MappingSettings { batching_window_s: 2, ..calling(&function) };
+        let id = fixture.map(KinesisStart::TrimHorizon, settings).await;
+        fixture.put(0).await;
+        ctx.cluster.set_disk_speed(node, HANGS);
+        sleep(2 * SETTLED_WITHIN).await;
+        ctx.cluster.set_disk_speed(node, Duration::from_millis(5));
+        fixture.put(1).await;
+        received(ctx, &function, 1).await;
+
+        fixture.update(id, &function, false).await;
+        fixture.put(2).await;
+        ctx.cluster.jump(node, DAY_MS + 3_600_000);
+        fixture.put(3).await;
+        fixture.update(id, &function, true).await;
+        let mut values = received(ctx, &function, 3).await;
+        values.dedup();
+        result.record(check_eq("values", values, vec![0, 1, 2, 3]));
+        let lost = ctx.cluster.metric(node, "stator_triggers_records_lost_total");
+        result.record(check_eq("lost records", lost, Some(0.0)));
+        result
+    })
 }
