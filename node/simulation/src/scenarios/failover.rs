@@ -54,8 +54,8 @@ async fn time_write(ctx: &mut ScenarioContext, pk: &str) -> Duration {
     ctx.now() - started
 }
 
-/// Returns the time until a new table is in the client's catalog, or a time above `SERVED_WITHIN`. The response comes
-/// later if the failed node was to lead one of the table's partitions.
+/// Returns the time until a new table is in the client's catalog, or a time above `SERVED_WITHIN`. The response can
+/// come seconds later, because it waits for the table to become active.
 async fn time_catalog_change(ctx: &ScenarioContext) -> Duration {
     let (started, client) = (ctx.now(), ctx.cluster.node(CLIENT).expect("the node is running"));
     let name = format!("at-{}", started.as_millis());

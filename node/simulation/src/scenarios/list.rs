@@ -53,7 +53,7 @@ scenarios! {
     LEADER_CANNOT_RECEIVE = "leader-cannot-receive", outages::leader_cannot_receive;
     /// A leader can receive messages, but cannot send any.
     LEADER_CANNOT_SEND = "leader-cannot-send", outages::leader_cannot_send;
-    /// The node that leads the catalog and a table is killed, restarted, paused or isolated, and gets requests.
+    /// Requests arrive just after the leader of the catalog and of a table is killed, restarted, paused or isolated.
     FAILOVER = "failover", failover::active_groups;
     /// The same while the table's Raft groups are quiescent.
     QUIESCENT_FAILOVER = "quiescent-failover", failover::quiescent_groups;
