@@ -13,8 +13,9 @@ use stator_replica::SearchMode;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 const TABLE: &str = "vectors";
-/// The index of all vectors, and the one whose hash key is `tenant`. All items have the same tenant.
+/// The name and the distance function of the index without a hash key.
 const COSINE: &str = "COSINE";
+/// The same for the index whose hash key is `tenant`. All items have the same tenant.
 const EUCLIDEAN: &str = "EUCLIDEAN";
 const DIMENSIONS: usize = 40;
 const NEAREST: usize = 10;
@@ -170,7 +171,7 @@ pub(super) fn approximate_search(seed: u64) -> ScenarioResult {
         };
         items.write(ctx, 0..COUNT, |at| Some(vector(at, 0.0))).await;
         check(ctx, &items, 0.0, &mut result).await;
-        // The codes of the nearest vectors cannot be told apart, if a third are copies of the first query.
+        // A third of the new vectors are copies of the first query, so that its nearest vectors have equal codes.
         let moved = |at: usize| (at % 40 != 1).then(|| vector(if at % 3 == 2 { 50_000 } else { COUNT + at }, OFFSET));
         let crashed = ctx.crash_leader("0").await;
         items.write(ctx, 0..COUNT / 2, moved).await;
