@@ -37,6 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stator/console.proto",
         "stator/history.proto",
         "stator/usage.proto",
+        "stator/faults.proto",
     ];
     println!("cargo:rerun-if-changed=stator");
     let descriptors = protox::compile(files, ["."])?;

@@ -60,6 +60,11 @@ pub mod usage {
     tonic::include_proto!("stator.usage.v1");
 }
 
+/// Faults for the requests of applications.
+pub mod faults {
+    tonic::include_proto!("stator.faults.v1");
+}
+
 /// Returns the name that the `.proto` files give to the method at a gRPC path.
 pub fn method_name(path: &str) -> &str {
     let wire_name = path.rsplit('/').next().unwrap_or_default();

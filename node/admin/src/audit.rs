@@ -11,10 +11,11 @@ use stator_audit::{Audit, Event, Identity, OUTCOME_UNKNOWN, truncate_text};
 use stator_backup_service::admin::export::decode_export;
 use stator_catalog::Catalog;
 use stator_cluster::Node;
+use stator_faults_service::state::RULES_MAX;
 use stator_proto::{
     admin as calls,
     backups::{self, restore_table_request::RestorePoint},
-    console, usage,
+    console, faults, usage,
 };
 use std::{convert::Infallible, mem, sync::Arc, time::Duration};
 use tonic::{Code, Status, body::Body};
@@ -138,6 +139,8 @@ fn set_replica_count(call: calls::SetReplicaCountRequest) -> Value {
 fn console_parameters(name: &str, body: &[u8]) -> Value {
     let table = |name: String| json!({ "tableName": name });
     match name {
+        "AddFaults" => of(body, add_faults),
+        "ClearFaults" => of(body, clear_faults),
         "DescribeCluster" => of(body, |call: console::DescribeClusterRequest| table(call.table)),
         "DescribeTableBackups" => of(body, |call: console::DescribeTableBackupsRequest| table(call.table)),
         "DescribeTableRestore" => of(body, |call: console::DescribeTableRestoreRequest| table(call.table)),
@@ -147,6 +150,22 @@ fn console_parameters(name: &str, body: &[u8]) -> Value {
         "ListMappingLags" => of(body, |call: console::ListMappingLagsRequest| json!({ "functionName": call.function })),
         _ => Value::Null,
     }
+}
+
+/// Lists no more than a valid request can have, because an invalid one is recorded too.
+fn add_faults(call: faults::AddFaultsRequest) -> Value {
+    let rule = |rule: &faults::Rule| {
+        json!({
+            "kind": truncate_text(&rule.kind), "tableName": truncate_text(&rule.table),
+            "operations": truncate_text(&rule.operations.join(" ")), "probability": rule.probability, "nth": rule.nth,
+            "delayMs": rule.delay_ms, "region": truncate_text(&rule.region), "lifetimeMs": rule.lifetime_ms,
+        })
+    };
+    json!({ "rules": Vec::from_iter(call.rules.iter().take(RULES_MAX).map(rule)) })
+}
+
+fn clear_faults(call: faults::ClearFaultsRequest) -> Value {
+    json!({ "ids": Vec::from_iter(call.ids.iter().take(RULES_MAX)), "all": call.all })
 }
 
 fn get_usage(call: usage::GetUsageRequest) -> Value {

@@ -60,6 +60,7 @@ use stator_dynamodb_service::{
     tail::TailDeps,
 };
 use stator_environment::Environment;
+use stator_faults_service::admin::FaultCalls;
 use stator_functions::Runner;
 use stator_gateway::IsolationDeadline;
 use stator_global_tables_service::{
@@ -103,16 +104,15 @@ pub struct Administration {
     pub runner: Arc<Runner>,
     pub history: Arc<History>,
     pub usage: Arc<stator_usage_service::Usage>,
+    pub faults: FaultCalls,
     pub remote: RemoteState,
     pub environment: Environment,
     pub data: PathBuf,
     pub encryption: Arc<dyn EncryptionControl>,
-    pub memory: NodeMemory,
+    pub process: NodeProcess,
     pub is_tls: bool,
     pub notices: NoticeSettings,
     pub isolation: Arc<IsolationDeadline>,
-    /// When the node started, on its monotonic clock.
-    pub started: Duration,
     /// Cancelled at shutdown, to end streaming calls that would otherwise never finish.
     pub stopping: CancellationToken,
 }
@@ -129,10 +129,12 @@ pub struct NoticeSettings {
 /// Returns a line for each API, distribution or token issuer that is failing on this node.
 pub type FailureReporter = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// The sources of the memory statistics in a node's status.
-pub struct NodeMemory {
+/// The sources of the memory statistics and the uptime in a node's status.
+pub struct NodeProcess {
     pub rows: Arc<RocksRows>,
-    pub limit_bytes: u64,
+    pub memory_bytes_max: u64,
+    /// When the node started, on its monotonic clock.
+    pub started: Duration,
 }
 
 impl Administration {

@@ -30,7 +30,10 @@ use stator_gateway::{
     reply::{JSON_1_0, json_error, typed},
     target,
 };
-use stator_proto::admin::{ListRegionsReply, MergeTableRequest, SplitTableRequest, admin_server::Admin};
+use stator_proto::{
+    admin::{ListRegionsReply, MergeTableRequest, SplitTableRequest, admin_server::Admin},
+    faults::faults_server::Faults,
+};
 use std::{borrow::Cow, sync::Arc};
 use tonic::{Code, Request, Response, Status};
 
@@ -113,6 +116,8 @@ async fn execute(
     let rights = Rights(call);
     match operation {
         Operation::AccelerateTable => reply(admin.accelerate_table(Request::new(read(body)?)).await),
+        Operation::AddFaults => reply(admin.faults.add_faults(Request::new(read(body)?)).await),
+        Operation::ClearFaults => reply(admin.faults.clear_faults(Request::new(read(body)?)).await),
         Operation::DescribeCluster => Ok(frame(&cluster::describe(admin, read(body)?, rights).await)),
         Operation::DescribeTableBackups => Ok(frame(&reads::table_backups(admin, read(body)?, rights).await?)),
         Operation::DescribeTableRestore => Ok(frame(&reads::table_restore(admin, read(body)?, rights).await?)),
@@ -123,6 +128,7 @@ async fn execute(
         Operation::HoldNodes => reply(admin.hold_nodes(Request::new(read(body)?)).await),
         Operation::Insights => Ok(frame(&reads::insights(admin, read(body)?, rights).await?)),
         Operation::ListConflicts => Ok(frame(&reads::list_conflicts(admin, read(body)?, rights).await?)),
+        Operation::ListFaults => reply(admin.faults.list_faults(Request::new(read(body)?)).await),
         Operation::ListMappingLags => Ok(frame(&reads::mapping_lags(admin, read(body)?, rights).await?)),
         Operation::ListNodes => reply(admin.list_nodes(Request::new(read(body)?)).await),
         Operation::ListRegions => Ok(frame(&reads::regions(admin).await?)),

@@ -23,6 +23,7 @@ use stator_proto::{
         backups_server::{self, BackupsServer},
         cluster_backups_server::{self, ClusterBackupsServer},
     },
+    faults::faults_server::{self, FaultsServer},
     usage::usage_server::{self, UsageServer},
 };
 use std::{
@@ -107,6 +108,7 @@ impl Socket {
         let anti_entropy = AntiEntropyServer::new(AntiEntropy(node.clone()));
         let rotation = KeyRotationServer::new(KeyRotationService(administration.encryption.clone()));
         let usage = UsageServer::from_arc(administration.usage.clone());
+        let faults = FaultsServer::new(administration.faults.clone());
         let (admin, recovery) =
             (AdminServer::from_arc(administration), DisasterRecoveryServer::new(RecoveryService(node.clone())));
         Socket::listen(path, stopping, move |call| match token.check(call.headers()) {
@@ -127,6 +129,9 @@ impl Socket {
             }
             checked if is_for(usage_server::SERVICE_NAME, &call) => {
                 Box::pin(audit::serve_audited((node.clone(), audit.clone()), usage.clone(), checked, call))
+            }
+            checked if is_for(faults_server::SERVICE_NAME, &call) => {
+                Box::pin(audit::serve_audited((node.clone(), audit.clone()), faults.clone(), checked, call))
             }
             checked => Box::pin(audit::serve_audited((node.clone(), audit.clone()), admin.clone(), checked, call)),
         })

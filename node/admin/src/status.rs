@@ -50,6 +50,7 @@ fn notices(admin: &Administration, catalog: &Catalog) -> Vec<String> {
         iam.filter(|_| admin.notices.policies_are_enforced).chain(plain_backups_notice(catalog)).chain(backups);
     let listener = missing_listener_notice(catalog).filter(|_| !admin.notices.has_public_listener);
     let notices = notices.chain(crate::streams::notice(&admin.archive, catalog));
+    let notices = notices.chain(stator_faults_service::admin::notices(catalog, now_ms));
     notices.chain(stator_acm_service::status::notices(catalog, now_ms)).chain(listener).collect()
 }
 
@@ -101,7 +102,7 @@ impl Administration {
             catalog_replicas: catalog
                 .partition(PartitionId::CATALOG)
                 .map_or_else(Vec::new, |group| snapshot.replicas(group)),
-            uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
+            uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.process.started).as_secs(),
             nodes: catalog.joined_nodes().map(|node| snapshot.node(&catalog, node, &self.node.impairments)).collect(),
             tables: catalog.tables().map(|description| table(description)).collect(),
             warnings: [
@@ -168,12 +169,12 @@ impl Administration {
     }
 
     fn storage(&self, own: Option<&Report>) -> Storage {
-        let memory = self.memory.rows.memory();
+        let memory = self.process.rows.memory();
         Storage {
             log_bytes: own.map_or(0, |report| report.log_bytes),
             rows_bytes: own.map_or(0, |report| report.rows_bytes),
             free_bytes: readiness::free_bytes(&self.data),
-            memory_max_bytes: self.memory.limit_bytes,
+            memory_max_bytes: self.process.memory_bytes_max,
             cache_bytes: memory.cache_bytes,
             write_buffers_bytes: memory.write_buffer_bytes,
         }

@@ -7,6 +7,7 @@ use stator_backup_service::{Archive, ErrorLog};
 use stator_cloudwatch_service::CustomMetrics;
 use stator_cluster::{Accelerators, PartitionClient};
 use stator_environment::Network;
+use stator_faults_service::Faults;
 use stator_global_tables_service::Links;
 use stator_lambda_service::{Functions, Invoker};
 use stator_logs_service::Logs;
@@ -42,6 +43,8 @@ pub struct Backends {
     pub workflows: Option<Workflows>,
     /// The open WebSockets, and the console's view of the public listener. `None` if the node serves no APIs.
     pub public_apis: Option<(Arc<Connections>, Arc<Inspector>)>,
+    /// The fault rules, or `None` if the node does not allow faults.
+    pub faults: Option<Arc<Faults>>,
 }
 
 impl Backends {
@@ -63,6 +66,7 @@ impl Backends {
             sqs: Default::default(),
             workflows: None,
             public_apis: None,
+            faults: None,
         }
     }
 }
@@ -77,6 +81,8 @@ pub struct JobBackends {
     pub archive: Arc<Archive>,
     /// The settings of the ACME client, or `None` if the node requests no certificates.
     pub acme: Option<AcmeSettings>,
+    /// The fault rules, or `None` if the node does not allow faults.
+    pub faults: Option<Arc<Faults>>,
     /// Whether the node is simulated, and therefore orders no certificates and writes no cluster backups.
     pub is_simulated: bool,
 }

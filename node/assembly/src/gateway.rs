@@ -29,6 +29,7 @@ pub fn build(deps: GatewayDeps, backends: Backends, extend: impl FnOnce(Services
         statement_partition_client: Guarded::new(backends.statement_partition_client.clone()),
         links: backends.links.clone().map(Guarded::new),
         extensions: extensions.map(|extension| extension(&context)).collect(),
+        faults: backends.faults.clone(),
     });
 
     let handlers = SERVICES.iter().filter_map(|service| service.add_handler);

@@ -109,6 +109,7 @@ impl<'a> HandlerContext<'a> {
 /// A request is offered to the handlers in this order, and to DynamoDB's last.
 pub(crate) const SERVICES: &[ServiceDefinition] = &[
     DYNAMODB,
+    FAULTS,
     GLOBAL_TABLES,
     DAX,
     AUTO_SCALING,
@@ -146,12 +147,20 @@ const EMPTY: ServiceDefinition =
 
 /// Its handler is the gateway's default service, which [`build`](crate::gateway::build) creates.
 const DYNAMODB: ServiceDefinition = ServiceDefinition {
-    start_jobs: Some(|on| stator_dynamodb_service::start_jobs(on.jobs, &on.settings.dynamodb, on.registry)),
+    start_jobs: Some(|on| {
+        stator_dynamodb_service::start_jobs(on.jobs, &on.settings.dynamodb, on.backends.faults.clone(), on.registry);
+    }),
     ..EMPTY
 };
 
+const FAULTS: ServiceDefinition =
+    ServiceDefinition { register_sections: Some(stator_faults_service::state::register), ..EMPTY };
+
 const GLOBAL_TABLES: ServiceDefinition = ServiceDefinition {
-    start_jobs: Some(|on| stator_global_tables_service::start_jobs(on.jobs, &on.settings.global_tables, on.registry)),
+    start_jobs: Some(|on| {
+        let (settings, faults) = (&on.settings.global_tables, on.backends.faults.clone());
+        stator_global_tables_service::start_jobs(on.jobs, settings, faults, on.registry);
+    }),
     ..EMPTY
 };
 
@@ -228,7 +237,8 @@ const LAMBDA: ServiceDefinition = ServiceDefinition {
     register_sections: Some(stator_lambda_model::state::register),
     start_jobs: Some(|on| {
         let (invoker, buckets) = (on.backends.invoker.clone(), on.backends.archive.buckets.clone());
-        stator_lambda_service::start_jobs(on.jobs, on.messaging, &on.settings.lambda, invoker, buckets, on.registry);
+        let (settings, faults) = (&on.settings.lambda, on.backends.faults.clone());
+        stator_lambda_service::start_jobs(on.jobs, on.messaging, settings, invoker, buckets, faults, on.registry);
     }),
     add_handler: Some(|all, on| all.with(Arc::new(Lambda(on.functions.clone())))),
     ..EMPTY

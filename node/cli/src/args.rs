@@ -131,6 +131,8 @@ pub enum Command {
     },
     /// Show the requests, capacity units and GB-seconds of tables and functions, and what they would cost
     Usage(crate::commands::usage::UsageArgs),
+    /// Test your application against throttling, lost replies, stale reads and other faults
+    Faults(Box<crate::commands::faults::FaultsArgs>),
     /// Show a function's log output from all nodes
     #[command(after_help = help::LOGS_MORE, arg_required_else_help = true)]
     Logs {

@@ -11,6 +11,7 @@ mod clone;
 mod dev;
 mod encryption;
 pub mod export;
+pub mod faults;
 pub mod iam;
 pub mod import;
 mod insights;
@@ -74,6 +75,7 @@ fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
             run_client(logs::run(target, logs::LogsOptions { function, filter, since: since.0, follow }))
         }
         Command::Runtimes { command, directory } => run_client(runtimes::run(command, directory)),
+        Command::Faults(arguments) => return run_client(faults::run(*arguments)),
         Command::Usage(arguments) => run_client(usage::run(arguments)),
         Command::Export(arguments) => run_client(export::run(*arguments)),
         Command::Apis { target, json } => run_client(apis::run(target, json)),

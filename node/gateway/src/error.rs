@@ -24,5 +24,5 @@ pub enum GatewayError {
 
 /// An error that closes the connection without sending a response.
 #[derive(Debug, thiserror::Error)]
-#[error("closing the connection: the client sent an incomplete request, or has not read earlier responses")]
+#[error("closing the connection: the request is incomplete, earlier responses are unread, or a fault rule applies")]
 pub(crate) struct CloseConnection;

@@ -12,7 +12,7 @@ use crate::{
     reply_body::ReplyBody,
     reply_memory::{ReplyPool, SlowReaders},
     request_id::RequestIds,
-    service::Services,
+    service::{LostReply, Services},
     settings::Settings,
     unauthenticated::{ClientConnection, UnauthenticatedConnections},
 };
@@ -116,6 +116,9 @@ impl Gateway {
             Verdict::Preflight => reply::text(StatusCode::OK, "", &self.ids.next()),
             Verdict::Refuse(error) => self.refuse(&head, client.peer, error),
         };
+        if response.status().is_server_error() && response.extensions().get::<LostReply>().is_some() {
+            return Err(CloseConnection);
+        }
         self.browsers.add_headers(&head, response.headers_mut());
         forbid_rendering(&head, response.headers_mut());
         if head.method == Method::HEAD {

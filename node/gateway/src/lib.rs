@@ -67,8 +67,8 @@ pub use request_memory::RequestMemory;
 pub use role_client::RoleClient;
 pub use serve::Port;
 pub use service::{
-    Category, ErrorReply, Handler, Service, Services, Throttled, is_form, is_json, is_query, is_query_to_any_path,
-    signed_service, target,
+    Category, ErrorReply, Handler, LostReply, Service, Services, Throttled, is_form, is_json, is_query,
+    is_query_to_any_path, signed_service, target,
 };
 pub use settings::{Authentication, Settings};
 pub use stator_iam::{Resource, Tagged, WithAnyTags};

@@ -135,6 +135,11 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
 #[derive(Clone, Copy)]
 pub struct Throttled;
 
+/// The extension of an error response that is not sent: the gateway closes the connection instead, or resets the HTTP/2
+/// stream. A caller within the process gets the response.
+#[derive(Clone, Copy)]
+pub struct LostReply;
+
 /// An error's name and its HTTP response.
 pub type ErrorReply = (Cow<'static, str>, Response<ReplyBody>);
 

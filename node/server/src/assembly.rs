@@ -23,7 +23,7 @@ use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use serde_json::json;
 use stator_admin::{
-    Administration, History, JoinPolicy, KeyPair, NodeMemory, NoticeSettings, Socket,
+    Administration, History, JoinPolicy, KeyPair, NodeProcess, Socket,
     client::{connect, endpoint},
     socket_path, unrestricted_notice,
 };
@@ -32,6 +32,7 @@ use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps, admin::text};
 use stator_dynamodb_service::tail::TailDeps;
 use stator_environment::{DiskError, Environment, Rows};
+use stator_faults_service::{Faults, admin::FaultCalls};
 use stator_gateway::{Authentication, PublicEndpoint, Tls};
 use stator_global_tables_service::Links;
 use stator_step_functions_service::jsonata::Evaluators;
@@ -285,10 +286,14 @@ fn start_services(
         node_settings.stores.open(node, data, opened.rows.space().clone(), split_bytes, scale, &mut opened.registry);
     links.serve_archive(Arc::new(stator_backup_service::ArchiveServer(archive.clone())));
     let ((invoker, log), acme) = (functions.for_jobs(), node_settings.clients.web.acme.service());
-    let (jsonata, peers) = (Arc::new(Evaluators::new(&mut opened.registry)), network.clone());
-    let backends =
-        JobBackends { network: peers, invoker, log, jsonata, archive: archive.clone(), acme, is_simulated: false };
-    let workflows = stator_assembly::start(node, &settings, backends, &mut opened.registry);
+    let jsonata = Arc::new(Evaluators::new(&mut opened.registry));
+    let faults = node_settings.clients.allows_faults.then(|| Faults::start(node, &mut opened.registry));
+    let fault_calls = FaultCalls::start(node, network.clone(), faults.clone());
+    let workflows = {
+        let (network, archive) = (network.clone(), archive.clone());
+        let backends = JobBackends { network, invoker, log, jsonata, archive, acme, faults, is_simulated: false };
+        stator_assembly::start(node, &settings, backends, &mut opened.registry)
+    };
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let usage = Usage::start(node, network.clone(), node_settings.events.usage.service(), &mut opened.registry);
     functions.meter(usage.clone());
@@ -303,6 +308,7 @@ fn start_services(
         log: opened.log.clone(),
         audit: audit.clone(),
     };
+    let (memory_bytes_max, started) = (node_settings.memory_budget().total(), opened.environment.clock.elapsed());
     let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
@@ -314,20 +320,15 @@ fn start_services(
         runner: functions.runner.clone(),
         history: History::new(&opened.log_metrics),
         usage,
+        faults: fault_calls,
         remote: Default::default(),
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
         encryption: Rewriter::start(rewriter, &mut opened.registry),
-        memory: NodeMemory { rows: opened.rows.clone(), limit_bytes: node_settings.memory_budget().total() },
+        process: NodeProcess { rows: opened.rows.clone(), memory_bytes_max, started },
         is_tls,
-        notices: NoticeSettings {
-            policies_are_enforced: node_settings.clients.authentication == Authentication::Verify,
-            has_public_listener: matches!(endpoints.1, PublicEndpoint::Enabled { .. }),
-            time_scale: node_settings.time_scale(),
-            public_failures: Default::default(),
-        },
+        notices: node_settings.notices(endpoints.1),
         isolation: Arc::default(),
-        started: opened.environment.clock.elapsed(),
         stopping: CancellationToken::new(),
     });
     Ok((administration, functions, workflows))

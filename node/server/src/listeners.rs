@@ -53,8 +53,7 @@ pub fn serve(
     let Administration { node, links, accelerator: cache, logs, environment, data, .. } = &**administration;
     let (clients, shutdown) = (&node_settings.clients, CancellationToken::new());
     isolation::start(node, administration.isolation.clone(), clients.isolation_timeout, &mut registry);
-    let ready = readiness_check(administration);
-    let probed_node = node.clone();
+    let (ready, probed_node) = (readiness_check(administration), node.clone());
     let alive: LiveNodes = Arc::new(move || probed_node.alive());
     let health = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
     registry.register_collector(Box::new(health));
@@ -92,6 +91,7 @@ pub fn serve(
         },
         workflows: Some(workflows.clone()),
         public_apis: Some((connections.clone(), inspector.clone())),
+        faults: administration.faults.faults.clone(),
     };
     let admin_calls = Arc::new(RemoteCalls(Some(Guarded::new(administration.clone()))));
     let dynamodb = build(deps, backends, |all| all.with(admin_calls).with(Arc::new(CloudFront::new(engine.clone()))));

@@ -9,11 +9,11 @@ use crate::{
     },
     time_scale,
 };
-use stator_admin::KeyPair;
+use stator_admin::{KeyPair, NoticeSettings};
 use stator_assembly::AllSettings;
 use stator_catalog::TimeScale;
 use stator_cluster::admin::Size;
-use stator_gateway::{Authentication, TlsSettings};
+use stator_gateway::{Authentication, PublicEndpoint, TlsSettings};
 use stator_transport::JoinSecret;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -61,6 +61,8 @@ pub struct ClientSettings {
     pub localnodes: bool,
     /// Whether the web console is served.
     pub console: bool,
+    /// Whether the node applies the rules of `stator faults`.
+    pub allows_faults: bool,
     pub tls: Option<TlsSettings>,
     /// A PEM file with additional CAs for OpenID Connect issuers.
     pub oidc_ca_file: Option<PathBuf>,
@@ -114,6 +116,15 @@ impl NodeSettings {
         settings.replica.throttling = self.tables.throttling;
         time_scale::shorten_jobs(&mut settings, self.time_scale());
         settings
+    }
+
+    pub(crate) fn notices(&self, public_endpoint: &PublicEndpoint) -> NoticeSettings {
+        NoticeSettings {
+            policies_are_enforced: self.clients.authentication == Authentication::Verify,
+            has_public_listener: matches!(public_endpoint, PublicEndpoint::Enabled { .. }),
+            time_scale: self.time_scale(),
+            public_failures: Default::default(),
+        }
     }
 
     pub(crate) fn time_scale(&self) -> TimeScale {

@@ -195,6 +195,9 @@ pub struct ClientArgs {
     /// Do not serve the web console at /console/
     #[arg(long, env = "STATOR_NO_CONSOLE", help_heading = "Clients")]
     pub no_console: bool,
+    /// Let `stator faults` inject faults into the requests of clients; for test clusters, on all nodes
+    #[arg(long, env = "STATOR_ALLOW_FAULTS", help_heading = "Clients")]
+    pub allow_faults: bool,
     /// Also trust these CAs (PEM) for OpenID Connect issuers and --web-upstream-hosts
     #[arg(long, env = "STATOR_OIDC_CA_FILE", value_name = "FILE", help_heading = "HTTPS and credentials")]
     pub oidc_ca_file: Option<PathBuf>,

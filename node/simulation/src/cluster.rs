@@ -453,6 +453,7 @@ async fn start(
         jsonata: Arc::new(InProcess),
         archive: archive.clone(),
         acme: None,
+        faults: None,
         is_simulated: true,
     };
     let workflows = stator_assembly::start(&node, settings, backends, &mut job_metrics);

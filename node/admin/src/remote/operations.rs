@@ -7,6 +7,8 @@ use stator_gateway::Category;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
     AccelerateTable,
+    AddFaults,
+    ClearFaults,
     DescribeCluster,
     DescribeTableBackups,
     DescribeTableRestore,
@@ -17,6 +19,7 @@ pub enum Operation {
     HoldNodes,
     Insights,
     ListConflicts,
+    ListFaults,
     ListMappingLags,
     ListNodes,
     ListRegions,
@@ -28,8 +31,10 @@ pub enum Operation {
     Tail,
 }
 
-pub(super) const OPERATIONS: [(&str, Operation); 20] = [
+pub(super) const OPERATIONS: [(&str, Operation); 23] = [
     ("AccelerateTable", Operation::AccelerateTable),
+    ("AddFaults", Operation::AddFaults),
+    ("ClearFaults", Operation::ClearFaults),
     ("DescribeCluster", Operation::DescribeCluster),
     ("DescribeTableBackups", Operation::DescribeTableBackups),
     ("DescribeTableRestore", Operation::DescribeTableRestore),
@@ -40,6 +45,7 @@ pub(super) const OPERATIONS: [(&str, Operation); 20] = [
     ("HoldNodes", Operation::HoldNodes),
     ("Insights", Operation::Insights),
     ("ListConflicts", Operation::ListConflicts),
+    ("ListFaults", Operation::ListFaults),
     ("ListMappingLags", Operation::ListMappingLags),
     ("ListNodes", Operation::ListNodes),
     ("ListRegions", Operation::ListRegions),
@@ -59,6 +65,7 @@ impl Operation {
             | Operation::DescribeTableRestore
             | Operation::GetHeatMap
             | Operation::GetMetrics
+            | Operation::ListFaults
             | Operation::ListMappingLags
             | Operation::ListRegions => Category::Monitoring,
             Operation::Status => Category::Diagnostic,

@@ -48,11 +48,14 @@ fn table_of(operation: Operation, body: &[u8]) -> Result<Option<String>, ApiErro
         Operation::MergeTable => read::<MergeTableRequest>(body)?.table,
         Operation::SplitTable => read::<SplitTableRequest>(body)?.table,
         Operation::Tail => read::<TailRequest>(body)?.table,
-        Operation::DescribeCluster
+        Operation::AddFaults
+        | Operation::ClearFaults
+        | Operation::DescribeCluster
         | Operation::FindLogs
         | Operation::GetMetrics
         | Operation::GetUsage
         | Operation::HoldNodes
+        | Operation::ListFaults
         | Operation::ListMappingLags
         | Operation::ListNodes
         | Operation::ListRegions

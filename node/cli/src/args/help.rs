@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory};
 pub(super) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Run Stator", &["dev", "demo", "start", "accelerator"]),
     ("Tables and data", &["import", "export", "migrate", "tail", "tables"]),
-    ("Applications", &["logs", "runtimes", "apis", "workflows", "buckets"]),
+    ("Applications", &["logs", "runtimes", "apis", "workflows", "buckets", "faults"]),
     ("Monitoring", &["status", "insights", "usage", "bench"]),
     ("Cluster", &["nodes", "join-secret", "regions"]),
     ("Backups and recovery", &["backup", "restore", "archive", "check", "recover", "clone"]),

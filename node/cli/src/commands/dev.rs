@@ -57,6 +57,7 @@ pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
             allowed_hosts: settings.allow_host,
             localnodes: false,
             console: true,
+            allows_faults: true,
             tls: None,
             oidc_ca_file: None,
             web: settings.web,

@@ -68,6 +68,7 @@ fn node_settings(mut settings: StartSettings, is_accelerator: bool) -> Result<No
             allowed_hosts: Vec::new(),
             localnodes: settings.clients.localnodes,
             console: !settings.clients.no_console,
+            allows_faults: settings.clients.allow_faults,
             tls,
             oidc_ca_file: settings.clients.oidc_ca_file.map(trust::check_oidc_ca_file).transpose()?,
             web: settings.clients.web,

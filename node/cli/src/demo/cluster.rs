@@ -108,7 +108,7 @@ impl<'a> Cluster<'a> {
         let mut command = Command::new(env::current_exe().map_err(ServerError::io("cannot find this program"))?);
         command.args(["start", "--region", self.region]);
         command.args(["--peer-advertise", &proxy.address.to_string(), "--parent", &process::id().to_string()]);
-        command.args(["--memory", "128MiB", "--threads", "1", "--disk-reserve", "64MiB"]);
+        command.args(["--memory", "128MiB", "--threads", "1", "--disk-reserve", "64MiB", "--allow-faults"]);
         // Give an added node partitions to take over, and let it take them while the user watches.
         command.args(["--partitions", "4", "--balance-interval", "1s"]);
         // Let point-in-time recovery work seconds after the user enables it.

@@ -21,7 +21,7 @@ const ADMIN_READS: &str = "stator:DescribeCluster stator:DescribeTableBackups st
     stator:FindLogs stator:GetHeatMap stator:GetMetrics stator:Insights stator:ListConflicts stator:ListMappingLags \
     stator:ListNodes stator:ListRegions stator:ListTables stator:Status stator:Tail";
 /// The admin calls that change nothing and were added later.
-const NEWER_ADMIN_READS: &str = "stator:GetUsage";
+const NEWER_ADMIN_READS: &str = "stator:GetUsage stator:ListFaults";
 const DYNAMODB_READS: &str = "dynamodb:BatchGetItem dynamodb:Describe* dynamodb:List* dynamodb:GetAbacStatus \
     dynamodb:GetItem dynamodb:GetResourcePolicy dynamodb:Query dynamodb:Scan dynamodb:SearchVectors \
     dynamodb:PartiQLSelect dax:Describe* dax:List* dax:GetItem dax:BatchGetItem dax:Query dax:Scan \

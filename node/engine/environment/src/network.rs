@@ -30,6 +30,8 @@ pub enum Service {
     WebSockets = 9,
     /// Heartbeats of Raft groups. They must not wait behind large entries, or followers would replace a healthy leader.
     RaftHeartbeats = 10,
+    /// Requests for the faults that a node has injected.
+    Faults = 11,
 }
 
 /// The reason why a call to another node got no response. The receiver may still have processed the message, unless the

@@ -27,9 +27,12 @@ impl Lane {
             Service::Raft | Service::Catalog => Lane::Urgent,
             Service::RaftHeartbeats => Lane::Heartbeats,
             Service::Forward | Service::Caches => Lane::Forward,
-            Service::Snapshot | Service::Conflicts | Service::Imports | Service::Usage | Service::WebSockets => {
-                Lane::Bulk
-            }
+            Service::Snapshot
+            | Service::Conflicts
+            | Service::Imports
+            | Service::Usage
+            | Service::WebSockets
+            | Service::Faults => Lane::Bulk,
         }
     }
 
@@ -54,7 +57,7 @@ impl Lane {
 }
 
 /// All services, ordered by their number in the wire format.
-pub(crate) const SERVICES: [Service; 10] = [
+pub(crate) const SERVICES: [Service; 11] = [
     Service::Raft,
     Service::Forward,
     Service::Catalog,
@@ -65,6 +68,7 @@ pub(crate) const SERVICES: [Service; 10] = [
     Service::Usage,
     Service::WebSockets,
     Service::RaftHeartbeats,
+    Service::Faults,
 ];
 
 /// Returns the service that has this number in the wire format.

@@ -5,6 +5,7 @@ mod authorization;
 mod cached_replies;
 mod control;
 mod fan_out;
+mod faults;
 mod items;
 mod json;
 mod overdraft;
@@ -22,6 +23,7 @@ pub(crate) use fan_out::partitions;
 pub use items::AuthorizedTable;
 
 use bytes::Bytes;
+use faults::FaultyClient;
 use http::{HeaderValue, Request, Response, request};
 use serde_json::Value;
 use stator_aws::memory;
@@ -37,14 +39,19 @@ use stator_dynamodb_model::{
     control::{ChangeTags, legacy_global_tables},
 };
 use stator_environment::BoxFuture;
+use stator_faults_service::Faults;
 use stator_gateway::{
-    Allowed, Call, Category, ErrorReply, Gateway, Guarded, Handler, Peer, ReplyBody, RequestMemory, Service, is_json,
+    Allowed, Call, Category, ErrorReply, Gateway, Guarded, Handler, LostReply, Peer, ReplyBody, RequestMemory, Service,
+    is_json,
     reply::{self, JSON_1_0},
     target,
 };
 use stator_global_tables_service::Links;
 use stator_transactions::Coordinator;
-use std::{borrow::Cow, sync::Arc};
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+};
 
 /// The DynamoDB and DynamoDB Streams API of one node.
 pub struct DynamoDb {
@@ -55,6 +62,8 @@ pub struct DynamoDb {
     /// The links to other regions, or `None` if there are no other regions.
     pub links: Option<Guarded<Arc<Links>>>,
     pub extensions: Vec<Box<dyn Extension>>,
+    /// The fault rules, or `None` if the node does not allow faults.
+    pub faults: Option<Arc<Faults>>,
 }
 
 /// Executes operations of DynamoDB's API that belong to another service, such as backups. They are signed, forwarded,
@@ -71,6 +80,7 @@ pub struct DynamoDbRequest {
     operation: Option<Operation>,
     table: Option<Arc<TableDescription>>,
     route_hint: Option<HeaderValue>,
+    is_reply_lost: bool,
 }
 
 impl Handler for DynamoDb {
@@ -102,8 +112,10 @@ impl Handler for DynamoDb {
         let body = &call.admitted()?.body.bytes;
         authorization::authorize_without_table(operation, call)?;
         let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
+        let (faulty_client, has_rules) = (OnceLock::new(), self.faults.as_ref().is_some_and(|it| it.has_rules()));
         let mut handler = OperationHandler {
             body,
+            faults: (has_rules && !operation.is_control()).then_some(&faulty_client),
             writer: call.lineage().into(),
             out: Vec::with_capacity(256),
             ..OperationHandler::new(self, operation, call, &mut request.table)
@@ -111,6 +123,10 @@ impl Handler for DynamoDb {
         let outcome = handler.answer().await;
         request.route_hint = handler.route_hint;
         outcome?;
+        if has_rules && faulty_client.get().is_some_and(|client| client.loses_reply()) {
+            request.is_reply_lost = true;
+            return Err(ApiError::internal());
+        }
         let body: ReplyBody = handler.chunks.into_iter().chain([handler.out.into()]).collect();
         call.reply_memory.reserve_reply(body.len())?;
         Ok(route_hints::attach(reply::typed(200, body, JSON_1_0), request.route_hint.as_ref()))
@@ -141,7 +157,10 @@ impl Service for DynamoDb {
             return (error.into_response(None).short_name().into(), reply::plain(status, body));
         }
         let owner = matches!(error, ApiError::ThroughputExceeded(_)).then(|| gateway.owner().ok()).flatten();
-        let (name, response) = reply::json_error(error.into_response(owner.as_ref()), JSON_1_0);
+        let (name, mut response) = reply::json_error(error.into_response(owner.as_ref()), JSON_1_0);
+        if request.is_reply_lost {
+            response.extensions_mut().insert(LostReply);
+        }
         (name, route_hints::attach(response, request.route_hint.as_ref()))
     }
 
@@ -194,6 +213,8 @@ pub struct OperationHandler<'a> {
     pub out: Vec<u8>,
     /// The reply's `x-stator-route` header, which is also sent if the operation fails.
     route_hint: Option<HeaderValue>,
+    /// Set if fault rules may hit the request. Holds the client that injects them, once the request is authorized.
+    faults: Option<&'a OnceLock<Box<FaultyClient>>>,
 }
 
 impl<'a> OperationHandler<'a> {
@@ -222,11 +243,15 @@ impl<'a> OperationHandler<'a> {
             chunks: Vec::new(),
             out: Vec::new(),
             route_hint: None,
+            faults: None,
         }
     }
 
     fn client(&self, allowed: Allowed) -> &'a dyn PartitionClient {
-        &**self.partition_client.get(allowed)
+        match faults::client(self) {
+            Some(faulty) => faulty,
+            None => &**self.partition_client.get(allowed),
+        }
     }
 
     /// Executes the operation and writes the reply body.

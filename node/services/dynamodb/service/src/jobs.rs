@@ -15,10 +15,11 @@ use stator_cluster::{
     progress::{PendingWork, WorkId, WorkKind},
     stream_quota::Retention,
 };
+use stator_faults_service::Faults;
 use stator_global_tables_service::are_replicas_changing;
 use stator_jobs::{Jobs, Scan, WorkSource, describe};
 use stator_partition::cursors;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// The settings of the jobs for streams and time to live.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,10 +53,10 @@ impl JobSettings {
 }
 
 /// Starts the jobs that update global indexes, maintain stream shards and delete expired items.
-pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, registry: &mut Registry) {
+pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, faults: Option<Arc<Faults>>, registry: &mut Registry) {
     let node = &jobs.node;
     let waiting = WaitingFeeds::default();
-    jobs.run_consumer(GlobalIndexes::new(node, waiting.clone(), registry));
+    jobs.run_consumer(GlobalIndexes::new(node, waiting.clone(), faults, registry));
     node.run("streams", ShardMaintenance::new(node, settings).run());
     node.run("expiry", Expiry::new(node, settings, registry).run());
     jobs.monitor(TableWork { waiting });

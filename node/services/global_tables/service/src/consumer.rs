@@ -2,6 +2,7 @@
 //! (session) per region.
 
 mod forwarded;
+pub(crate) mod pause;
 mod sender;
 mod window;
 
@@ -15,6 +16,7 @@ use sender::{SendError, send};
 use stator_catalog::Catalog;
 use stator_cluster::Node;
 use stator_environment::Register;
+use stator_faults_service::Faults;
 use stator_item::{RegionId, TableId};
 use stator_jobs::{Consumer, PartitionLeader};
 use std::{collections::BTreeMap, sync::Arc};
@@ -23,6 +25,7 @@ use window::SendWindow;
 pub(crate) struct Regions {
     node: Arc<Node>,
     batch_bytes: u64,
+    faults: Option<Arc<Faults>>,
     /// The congestion window for each remote region, shared by the replication senders of all partitions on this node.
     windows: Mutex<BTreeMap<RegionId, Arc<SendWindow>>>,
     items_sent: Counter,
@@ -30,11 +33,17 @@ pub(crate) struct Regions {
 }
 
 impl Regions {
-    pub fn new(node: &Arc<Node>, settings: &JobSettings, registry: &mut Registry) -> Arc<Regions> {
+    pub fn new(
+        node: &Arc<Node>,
+        settings: &JobSettings,
+        faults: Option<Arc<Faults>>,
+        registry: &mut Registry,
+    ) -> Arc<Regions> {
         let registry = registry.sub_registry_with_prefix("stator_regions");
         Arc::new(Regions {
             node: node.clone(),
             batch_bytes: settings.region_batch_bytes,
+            faults,
             windows: Mutex::default(),
             items_sent: registry.metric("items_sent", "Items of global tables acknowledged by other regions"),
             replication_seconds: registry.metric_of(

@@ -2,14 +2,16 @@
 
 use crate::{
     AntiEntropySettings,
-    consumer::Regions,
+    consumer::{Regions, pause::paused},
     controllers::{anti_entropy, replicas::Replicas},
 };
 use prometheus_client::registry::Registry;
 use stator_catalog::{Catalog, GlobalTable, ReplicaStatus, TableDescription, anti_entropy::is_replicated};
 use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
+use stator_faults_service::Faults;
 use stator_jobs::{Jobs, Scan, WorkSource, describe};
 use stator_partition::cursors;
+use std::sync::Arc;
 
 /// The settings of replication between regions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,15 +29,17 @@ impl Default for JobSettings {
 }
 
 /// Starts the jobs that manage a table's replicas in other regions, replicate writes to them and compare them.
-pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, registry: &mut Registry) {
+pub fn start_jobs(jobs: &mut Jobs, settings: &JobSettings, faults: Option<Arc<Faults>>, registry: &mut Registry) {
     let node = &jobs.node;
     node.run("replicas", Replicas::new(node, jobs.poll_interval, registry).run());
     anti_entropy::start(jobs, settings.anti_entropy, registry);
-    jobs.run_consumer(Regions::new(node, settings, registry));
-    jobs.monitor(RegionWork);
+    jobs.run_consumer(Regions::new(node, settings, faults.clone(), registry));
+    jobs.monitor(RegionWork { faults });
 }
 
-struct RegionWork;
+struct RegionWork {
+    faults: Option<Arc<Faults>>,
+}
 
 impl WorkSource for RegionWork {
     fn in_catalog(&self, catalog: &Catalog, pending: &mut Vec<PendingWork>) {
@@ -51,7 +55,7 @@ impl WorkSource for RegionWork {
 
     fn in_partition(&self, scan: &mut Scan) {
         if let Some(table) = scan.catalog.table_by_id(scan.state.table()) {
-            regions(scan, table);
+            regions(scan, table, self.faults.as_deref());
         }
     }
 }
@@ -66,7 +70,7 @@ pub fn are_replicas_changing(global: &GlobalTable) -> bool {
     })
 }
 
-fn regions(scan: &mut Scan, table: &TableDescription) {
+fn regions(scan: &mut Scan, table: &TableDescription, faults: Option<&Faults>) {
     let regions = scan.catalog.regions();
     let Some((own, global)) = regions.own().zip(regions.table(table.id)) else { return };
     for region in global.partners(own) {
@@ -75,9 +79,11 @@ fn regions(scan: &mut Scan, table: &TableDescription) {
         };
         let unit = u128::from(region.0);
         let name = |work: &str| format!("{work} of table {} to region {}", table.name, replica.region);
-        scan.pending.extend(scan.log(WorkKind::RegionFeed, unit, cursor.processed.0, || name("replication")));
+        let is_paused = paused(faults, scan.catalog, (table.id, region)).is_some();
+        let feed = scan.log(WorkKind::RegionFeed, unit, cursor.processed.0, || name("replication"));
+        scan.pending.extend(feed.map(|feed| feed.paused_if(is_paused)));
         if let Some(row_key) = cursor.copied_to {
-            scan.pending.push(scan.work(WorkKind::RegionCopy, unit, name("copy")).at(row_key));
+            scan.pending.push(scan.work(WorkKind::RegionCopy, unit, name("copy")).at(row_key).paused_if(is_paused));
         }
     }
 }

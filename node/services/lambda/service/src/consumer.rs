@@ -27,6 +27,7 @@ use session::SessionError;
 use stator_catalog::{Catalog, MappingId};
 use stator_cluster::{Node, PartitionClient};
 use stator_environment::{AgeClock, Buckets, FairPool};
+use stator_faults_service::Faults;
 use stator_item::TableId;
 use stator_jobs::{Consumer, PartitionLeader};
 use stator_lambda_model::state::{EventSource, LambdaCatalog};
@@ -51,6 +52,7 @@ pub(crate) struct Triggers {
     messages: Messages,
     invoker: Arc<dyn Invoker>,
     buckets: Arc<dyn Buckets>,
+    faults: Option<Arc<Faults>>,
     metrics: TriggerMetrics,
     policies_are_enforced: bool,
     /// The clock for record ages. It ignores jumps of the wall clock, which would otherwise discard records as too old.
@@ -66,6 +68,7 @@ impl Triggers {
         settings: &JobSettings,
         invoker: Arc<dyn Invoker>,
         buckets: Arc<dyn Buckets>,
+        faults: Option<Arc<Faults>>,
         registry: &mut Registry,
     ) -> Arc<Triggers> {
         let metrics = TriggerMetrics::new(registry);
@@ -76,6 +79,7 @@ impl Triggers {
             messages: messages.clone(),
             invoker,
             buckets,
+            faults,
             metrics,
             policies_are_enforced: settings.policies_are_enforced,
             age: AgeClock::new(node.environment().clock.clone()),

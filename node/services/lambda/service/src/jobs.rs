@@ -15,6 +15,7 @@ use stator_cluster::{
     progress::{PendingWork, WorkId, WorkKind},
 };
 use stator_environment::{BoxFuture, Buckets};
+use stator_faults_service::Faults;
 use stator_item::TableId;
 use stator_jobs::{Jobs, Scan, WorkSource, scan_partitions};
 use stator_lambda_model::state::{LambdaCatalog, TableMapping};
@@ -43,10 +44,11 @@ pub fn start_jobs(
     settings: &JobSettings,
     invoker: Arc<dyn Invoker>,
     buckets: Arc<dyn Buckets>,
+    faults: Option<Arc<Faults>>,
     registry: &mut Registry,
 ) {
     jobs.node.run("mappings", controller::run(jobs.node.clone(), jobs.poll_interval));
-    let triggers = Triggers::new(&jobs.node, &messaging.messages, settings, invoker.clone(), buckets, registry);
+    let triggers = Triggers::new(&jobs.node, &messaging.messages, settings, invoker.clone(), buckets, faults, registry);
     jobs.run_consumer(triggers.clone());
     kinesis::start(jobs, messaging, triggers);
     jobs.monitor(FunctionWork);

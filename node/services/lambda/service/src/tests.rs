@@ -158,7 +158,15 @@ impl Cluster {
             for service in ["sqs", "sns", "events"] {
                 messaging.add_target(service, shared.clone());
             }
-            crate::start_jobs(jobs, &mut messaging, &JobSettings::default(), functions.clone(), buckets, registry);
+            crate::start_jobs(
+                jobs,
+                &mut messaging,
+                &JobSettings::default(),
+                functions.clone(),
+                buckets,
+                None,
+                registry,
+            );
             stator_kinesis_service::shards::start_jobs(jobs, &mut messaging, registry);
             messaging.start(jobs, registry);
             functions

@@ -126,8 +126,8 @@ impl Cluster {
             };
             let (functions, mut messaging) =
                 (Functions::new(deps, registry), Messaging::new(jobs, &Default::default(), registry));
-            let settings = JobSettings::default();
-            stator_lambda_service::start_jobs(jobs, &mut messaging, &settings, functions.clone(), buckets, registry);
+            let (settings, invoker) = (JobSettings::default(), functions.clone());
+            stator_lambda_service::start_jobs(jobs, &mut messaging, &settings, invoker, buckets, None, registry);
             messaging.start(jobs, registry);
             functions
         });

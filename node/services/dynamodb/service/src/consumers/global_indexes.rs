@@ -17,6 +17,7 @@ use sending::IndexWriteError;
 use stator_catalog::{Catalog, GlobalIndex};
 use stator_cluster::{Node, PartitionClient};
 use stator_environment::{Environment, InFlight, Register};
+use stator_faults_service::Faults;
 use stator_item::{PartitionId, TableId};
 use stator_jobs::{Consumer, PartitionLeader};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -38,6 +39,7 @@ pub(crate) struct GlobalIndexes {
     partition_client: Arc<dyn PartitionClient>,
     large_batches: Semaphore,
     waiting: WaitingFeeds,
+    faults: Option<Arc<Faults>>,
     /// The running bypasses, at most one for each pair of partition and index.
     bypasses: Arc<InFlight<(PartitionId, TableId)>>,
     bypasses_started: Counter,
@@ -47,13 +49,19 @@ pub(crate) struct GlobalIndexes {
 }
 
 impl GlobalIndexes {
-    pub fn new(node: &Arc<Node>, waiting: WaitingFeeds, registry: &mut Registry) -> Arc<GlobalIndexes> {
+    pub fn new(
+        node: &Arc<Node>,
+        waiting: WaitingFeeds,
+        faults: Option<Arc<Faults>>,
+        registry: &mut Registry,
+    ) -> Arc<GlobalIndexes> {
         let registry = registry.sub_registry_with_prefix("stator_indexes");
         Arc::new(GlobalIndexes {
             node: node.clone(),
             partition_client: node.partition_client(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
             waiting,
+            faults,
             bypasses: InFlight::new(usize::MAX),
             bypasses_started: registry
                 .metric("bypasses", "Times that deliveries went on without an index partition that did not answer"),

@@ -3,6 +3,7 @@
 use super::{
     OperationHandler, audit,
     fan_out::{self, consistency},
+    faults,
     overdraft::{wait_before_write, write_returns_item},
     route_hints,
 };
@@ -113,16 +114,15 @@ impl OperationHandler<'_> {
         input: &T,
         mut table: AuthorizedTable,
     ) -> Result<(Arc<TableDescription>, Paging), ApiError> {
-        let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
-        let client = self.client(table.allowed);
+        let mut paging = input.paging(&table)?;
         self.route_hint = route_hints::for_query(self, &table, &paging, input.consistency());
-        let mut paged = fan_out::pages(client, &table, &mut paging, input.consistency(), memory, self.deadline).await;
+        let mut paged = faults::pages(self, &table, &mut paging, input.consistency()).await;
         if matches!(paged, Err(ApiError::ResourceNotFound(_)))
             && let Some(successor) = self.find_recreated_table(&table, input.action()).await?
         {
             table = successor;
             paging = input.paging(&table)?;
-            paged = fan_out::pages(client, &table, &mut paging, input.consistency(), memory, self.deadline).await;
+            paged = faults::pages(self, &table, &mut paging, input.consistency()).await;
         }
         paged?;
         Ok((table.resource, paging))
@@ -208,7 +208,11 @@ impl OperationHandler<'_> {
         } else {
             found
         };
-        self.authorize(action, found.as_deref())?.on(found).ok_or_else(ApiError::no_such_table)
+        let table = self.authorize(action, found.as_deref())?.on(found).ok_or_else(ApiError::no_such_table)?;
+        if self.faults.is_some() {
+            Box::pin(faults::admit(self, table.allowed, vec![table.resource.clone()])).await?;
+        }
+        Ok(table)
     }
 
     /// Resolves the table that the request names in the catalog, without any authorization. The caller must authorize
@@ -241,6 +245,9 @@ impl OperationHandler<'_> {
                 allowed = Some(self.authorize(action, found.as_deref())?);
                 tables.insert(action.table.name.clone(), found.ok_or_else(ApiError::no_such_table)?);
             }
+        }
+        if let Some(allowed) = allowed.filter(|_| self.faults.is_some()) {
+            Box::pin(faults::admit(self, allowed, tables.values().cloned().collect())).await?;
         }
         // A request without actions has no valid statement, and accesses nothing.
         Ok(allowed.map_or_else(|| self.call.skip_authorization(), Ok)?.on(tables))

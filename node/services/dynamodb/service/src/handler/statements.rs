@@ -1,7 +1,7 @@
 //! Handles the PartiQL operations ExecuteStatement and BatchExecuteStatement.
 
 use super::{
-    AuthorizedTable, OperationHandler, audit, fan_out,
+    AuthorizedTable, OperationHandler, audit, faults,
     items::{hit_deleted_table, submit_batch},
     overdraft::{wait_before_write, write_returns_item},
 };
@@ -66,11 +66,10 @@ async fn execute(
         }
         Execution::Read(mut pages) => {
             handler.call.classify(false);
-            let (memory, deadline) = (&handler.call.reply_memory, handler.deadline);
             let read = input.consistency();
             match pages.reads_mut() {
-                SelectReads::Scan(paging) => fan_out::pages(client, table, paging, read, memory, deadline).await?,
-                SelectReads::Keys(reads) => fan_out::key_reads(client, reads, read, memory, deadline).await?,
+                SelectReads::Scan(paging) => faults::pages(handler, table, paging, read).await?,
+                SelectReads::Keys(reads) => faults::key_reads(handler, table.allowed, reads, read).await?,
             }
             input.render_read(table, &pages, &mut handler.out)
         }
@@ -89,6 +88,9 @@ pub(super) async fn batch_execute_statement(handler: &mut OperationHandler<'_>) 
         handler.call.skip_authorization()?;
         return input.render(&tables, &batch, Vec::new(), &mut handler.out);
     };
+    if handler.faults.is_some() {
+        Box::pin(faults::admit(handler, allowed, tables.values().flatten().cloned().collect())).await?;
+    }
     if commands.iter().any(|one| write_returns_item(&one.command)) {
         wait_before_write(handler).await?;
     }

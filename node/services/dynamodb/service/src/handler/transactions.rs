@@ -1,7 +1,7 @@
 //! Handles TransactWriteItems, TransactGetItems and ExecuteTransaction.
 
 use super::{
-    OperationHandler, audit,
+    OperationHandler, audit, faults,
     overdraft::{transaction_returns_items, wait_before_write},
     transaction_retries::find_committed,
 };
@@ -30,6 +30,7 @@ async fn read(
     allowed: Allowed,
     gets: Vec<LocatedGet>,
 ) -> Result<Vec<GetReply>, Refusal> {
+    faults::before_reads(handler, &gets)?;
     let memory = &handler.call.reply_memory;
     let reserve = |bytes| memory.reserve(bytes, TRANSACTION_BYTES_MAX as usize);
     handler.service.coordinator.get(allowed).get_within(audit::gets(handler, gets), &reserve, handler.deadline).await
@@ -87,6 +88,9 @@ impl OperationHandler<'_> {
         request: Option<RequestToken>,
     ) -> Result<WriteOutcome, Refusal> {
         audit::writes(self, &writes);
+        if self.faults.is_some() {
+            Box::pin(faults::before_writes(self, allowed, &writes, request.as_ref())).await?;
+        }
         writes.iter_mut().for_each(|placed| placed.write.set_writer(self.writer));
         self.service.coordinator.get(allowed).write(writes, request, self.deadline).await
     }

@@ -6,7 +6,7 @@
 //! everything after the saved cursor. The successor of a split or merge sends its changes at once, but saves no
 //! watermark until its predecessors have sent all of theirs.
 
-use super::{Regions, forwarded, window::SendWindow};
+use super::{Regions, forwarded, pause, window::SendWindow};
 use crate::{Answer, Message, ShareError};
 use stator_catalog::ReplicaStatus;
 use stator_changelog::SequenceNumber;
@@ -205,6 +205,10 @@ impl Sender<'_> {
 
     /// Sends the items and returns once the region has accepted all of them.
     async fn deliver(&self, mut items: Vec<ItemVersion>) -> Result<(), SendError> {
+        if !items.is_empty() {
+            let feed = (self.leader.replica.table_id(), self.region);
+            pause::wait(self.regions.faults.as_deref(), &self.regions.node, feed).await;
+        }
         let mut delay = Duration::ZERO;
         while !items.is_empty() {
             let (mut unsent, mut busy) = (&items[..], Vec::new());

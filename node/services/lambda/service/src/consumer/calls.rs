@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use stator_catalog::MappingId;
 use stator_cluster::Deadline;
 use stator_environment::Holder;
+use stator_faults_service::Kind;
 use stator_item::Lineage;
 use stator_lambda_model::{
     state::{MappingSettings, ProcessingResult},
@@ -130,7 +131,10 @@ impl Caller {
     /// Calls the mapping's function.
     async fn call(&self, lane: usize, event: Bytes, lineage: Lineage) -> CallResult {
         let function = self.settings.function.as_str();
-        let outcome = self.invoke(function, event, lineage).await;
+        let mut outcome = self.invoke(function, event.clone(), lineage).await;
+        if matches!(outcome, Ok(InvokeOutcome::Succeeded { .. })) && self.repeats_batch() {
+            outcome = self.invoke(function, event, lineage).await;
+        }
         if let Ok(InvokeOutcome::Succeeded { version, .. } | InvokeOutcome::Failed { version, .. }) = &outcome {
             self.executed_versions.lock().insert(lane, version.clone());
         }
@@ -151,6 +155,16 @@ impl Caller {
                 CallResult::NotCalled
             }
         }
+    }
+
+    /// Returns whether a fault rule has a processed batch delivered again, as after a change of leader. No rule selects
+    /// the system table of a Kinesis stream.
+    fn repeats_batch(&self) -> bool {
+        let Some(faults) = self.triggers.faults.as_ref().filter(|faults| faults.has_rules()) else { return false };
+        let (catalog, function) = (self.triggers.node.catalog(), function_name(&self.settings.function));
+        let table = catalog.table_by_id(self.replica.table_id());
+        let choice = table.and_then(|table| faults.choose(Kind::RepeatedBatch, &[&table.name], function));
+        choice.inspect(|choice| faults.record(choice, "")).is_some()
     }
 
     /// Reports discarded records to the mapping's on-failure destination, if it has one.

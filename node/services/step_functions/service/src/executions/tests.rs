@@ -147,7 +147,7 @@ fn run_with(Options { nodes, settings, messaging }: Options, test: impl AsyncFnO
         let shared = world.clone();
         let nodes = TestNodes::start(nodes, move |jobs, registry| {
             // These jobs expire the items in the list of executions.
-            stator_dynamodb_service::start_jobs(jobs, &Default::default(), registry);
+            stator_dynamodb_service::start_jobs(jobs, &Default::default(), None, registry);
             let mut messaging = Messaging::new(jobs, &messaging, registry);
             messaging.messages.tables = Arc::new(lagging_catalog::LaggingTables(jobs.node.clone(), shared.clone()));
             messaging.add_target("events", shared.clone());

@@ -8,7 +8,7 @@ use super::{
     BatchCommand, RoutedCommand,
     attributes::{check_hash_size, check_range_size},
     page_members::IndexView,
-    paging::{PAGE_BYTES_MAX, Template, write_position},
+    paging::{PAGE_BYTES_MAX, Template, shorten, write_position},
     query::{KeySelection, check_range_condition, key_value},
     select::{SelectOptions, decode, token_error, token_mismatch},
     start_key, unexpected_reply,
@@ -139,6 +139,16 @@ impl<'s> KeyReads<'s> {
     /// Returns whether the page needs no further reads.
     pub fn is_complete(&self) -> bool {
         self.state == State::Full || self.remaining().is_empty()
+    }
+
+    /// Like [`Paging::shorten`](super::Paging::shorten).
+    pub fn shorten(&mut self, items_max: u64) -> bool {
+        shorten(&mut self.items_left, items_max)
+    }
+
+    /// Returns whether the page has a `NextToken`.
+    pub fn has_next_page(&self) -> bool {
+        self.after.is_some() && !self.remaining().is_empty()
     }
 
     /// Returns the id of the table or global index that is being read.

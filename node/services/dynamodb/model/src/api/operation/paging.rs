@@ -172,6 +172,16 @@ impl Paging {
         };
     }
 
+    /// Makes the page end after `items_max` items, and before its `Limit`. Returns `false` if that is already 1.
+    pub fn shorten(&mut self, items_max: u64) -> bool {
+        shorten(&mut self.items_left, items_max)
+    }
+
+    /// Returns whether the page has a `LastEvaluatedKey`.
+    pub fn has_next_page(&self) -> bool {
+        self.found.stopped.is_some()
+    }
+
     /// Returns the items collected so far.
     pub fn items(&self) -> &[Bytes] {
         &self.found.items
@@ -318,6 +328,12 @@ impl Template {
         }
         attributes
     }
+}
+
+/// Lowers a page's limit to at most `items_max`, and returns whether it has changed.
+pub(super) fn shorten(limit: &mut Option<u64>, items_max: u64) -> bool {
+    let lower = limit.map_or(items_max, |limit| items_max.min(limit.saturating_sub(1))).max(1);
+    limit.replace(lower) != Some(lower)
 }
 
 pub(super) fn write_position(attributes: &[(&str, Value)], out: &mut Vec<u8>) {

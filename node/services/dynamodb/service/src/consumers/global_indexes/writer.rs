@@ -11,6 +11,7 @@ use stator_commands::{
     resize::Drain,
 };
 use stator_environment::Environment;
+use stator_faults_service::Kind;
 use stator_item::TableId;
 use stator_jobs::PartitionLeader;
 use stator_mutants::Mutant;
@@ -168,6 +169,10 @@ impl IndexWriter<'_> {
         let (oldest, more, key_violations) =
             (feed.oldest.map(|oldest| oldest.physical_ms()), feed.more, feed.key_violations);
         self.record_backlog(oldest);
+        // A full batch is not delayed, or the change log would fill up and throttle the table.
+        if !more && !feed.changes.is_empty() {
+            self.inject_lag().await;
+        }
         let receivers = indexes.receivers(self.index)?;
         let deliveries = self.session.deliver(*feed, &receivers)?;
         if stator_mutants::is(Mutant::AdvanceCursorEarly)
@@ -191,6 +196,20 @@ impl IndexWriter<'_> {
             self.indexes.delivery_seconds.observe(took.as_secs_f64());
         }
         Ok(more)
+    }
+
+    /// Waits before a delivery if a fault rule says so.
+    async fn inject_lag(&self) {
+        let Some(faults) = self.indexes.faults.as_ref().filter(|faults| faults.has_rules()) else { return };
+        let choice = self.indexes.node.catalog().owning_table(self.index).and_then(|table| {
+            faults.choose(Kind::IndexLag, &[&table.name], &table.global_index_by_id(self.index)?.name)
+        });
+        let Some(choice) = choice else { return };
+        tokio::select! {
+            biased;
+            () = faults.wait(&choice, "") => {}
+            () = self.leader.leadership_lost() => {}
+        }
     }
 
     /// Saves the change log position up to which every index partition has received all changes.

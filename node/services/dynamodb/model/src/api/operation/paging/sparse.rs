@@ -7,7 +7,7 @@
 use super::{Paging, Template};
 use bytes::Bytes;
 use stator_catalog::{KeyAttribute, KeySpan, TableDescription};
-use stator_commands::items::Position;
+use stator_commands::items::{PageReply, Position};
 use stator_item::{Key, KeyPart, KeyType, Number, Token};
 
 /// The number of partitions after which a page of a Scan ends as soon as it can.
@@ -16,6 +16,8 @@ pub const SCAN_PARTITIONS_MAX: usize = 128;
 const WIDTH_MIN: u64 = 1 << 52;
 /// If none of this many keys is in the range, the page reads another partition.
 const CANDIDATES_MAX: u64 = 1 << 16;
+/// The number of keys that are tried for the end of an injected empty page.
+const GAP_CANDIDATES_MAX: u64 = 1 << 10;
 
 impl Paging {
     pub(super) fn count_partition(&mut self, partition: KeySpan, scanned_count: u64) {
@@ -42,6 +44,21 @@ impl Paging {
         let mut candidates = (0..CANDIDATES_MAX).map(|number| self.template.numbered_position(table, number));
         if let Some(position) = candidates.find(|position| empty.contains(position.key_position(hash_parts))) {
             (self.found.stopped, self.next) = (Some(position), None);
+        }
+    }
+
+    /// Empties the page of a Scan that began at the token `start` and ended at its first item, by ending it at a key
+    /// whose token is between the two. Does nothing if it finds no such key.
+    pub fn end_before_only_item(&mut self, table: &TableDescription, start: Token) {
+        let is_only_item = self.items_left == Some(0) && (self.found.count, self.found.scanned_count) == (1, 1);
+        let Some(item) = self.found.stopped.as_ref().filter(|_| is_only_item && self.remaining_span().is_some()) else {
+            return;
+        };
+        let token = |position: &Position| position.key_position(self.template.hash_parts()).token();
+        let end = token(item);
+        let mut candidates = (0..GAP_CANDIDATES_MAX).map(|number| self.template.numbered_position(table, number));
+        if let Some(position) = candidates.find(|position| start < token(position) && token(position) < end) {
+            self.found = PageReply { stopped: Some(position), ..PageReply::default() };
         }
     }
 }
