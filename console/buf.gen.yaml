@@ -3,7 +3,7 @@ version: v2
 clean: true
 inputs:
   - directory: ../proto
-    paths: [../proto/stator/console.proto, ../proto/stator/usage.proto]
+    paths: [../proto/stator/console.proto, ../proto/stator/faults.proto, ../proto/stator/usage.proto]
 plugins:
   - local: protoc-gen-es
     out: src/generated

@@ -6,6 +6,7 @@ import { dax } from "./dax/index.ts";
 import { dynamodb } from "./dynamodb/index.ts";
 import { events } from "./events/index.ts";
 import { experiments } from "./experiments/index.ts";
+import { faults } from "./faults/index.ts";
 import { globalTables } from "./global_tables/index.ts";
 import { iam } from "./iam/index.ts";
 import { lambda } from "./lambda/index.ts";
@@ -27,5 +28,6 @@ export const services: Service[] = [
   iam,
   usage,
   cluster,
+  faults,
   experiments,
 ];
