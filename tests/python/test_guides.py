@@ -17,6 +17,7 @@ from s3 import CREDENTIALS
 GUIDES = (
     "first-application",
     "function",
+    "retry-bugs",
     "postgresql",
     "three-machines",
     "monitoring",
@@ -40,7 +41,7 @@ def test_readme_is_short_and_its_commands_work(reader):
     reader.follow("README.md")
 
 
-@pytest.mark.parametrize("guide", ["first-application", "function", "two-regions", "grow-and-shrink"])
+@pytest.mark.parametrize("guide", ["first-application", "function", "retry-bugs", "two-regions", "grow-and-shrink"])
 @pytest.mark.slow
 def test_standalone_guide_commands_work(reader, guide):
     reader.follow(f"docs/guides/{guide}.md")
