@@ -4,6 +4,7 @@
 mod channels;
 mod log;
 mod network;
+mod pipeline;
 mod runtime;
 mod state;
 #[cfg(test)]
@@ -147,6 +148,15 @@ impl Instance {
         self.raft.data_metrics().borrow_watched().last_log.map(Into::into)
     }
 
+    /// Waits until [`last`](Instance::last) is at least `position`. Returns `None` if the instance stops first.
+    pub(crate) async fn wait_until_written(&self, position: Option<LogPosition>) -> Option<()> {
+        let mut metrics = self.raft.data_metrics();
+        while metrics.borrow_and_update().last_log < position.map(Into::into) {
+            metrics.changed().await.ok()?;
+        }
+        Some(())
+    }
+
     /// Waits until [`read`](Instance::read) shows `position` as applied. Returns `None` if the instance stops first.
     pub(crate) async fn wait_until_applied(&self, position: LogPosition) -> Option<()> {
         let mut metrics = self.metrics.clone();
@@ -186,7 +196,7 @@ impl Instance {
         submit(raft.trigger().snapshot());
         let mut snapshot = raft.watch_snapshot_progress();
         let covered = snapshot.wait_until(|last| last.is_some_and(|last| last.index >= index));
-        node.environment.timeout(node.settings.message_timeout(), covered).await;
+        node.environment.timeout(node.timing().message_timeout(), covered).await;
         if let Some(index) = snapshot.get().map(|last| last.index.min(index))
             && submit(raft.trigger().purge_log(index)).is_some()
         {

@@ -18,7 +18,7 @@ pub(crate) async fn initialize(replica: &Arc<Replica>, voters: &[Member]) -> Res
         return Err(ConsensusError::Refused("only one of the initial voters can initialize a group".to_owned()));
     }
     let mut leadership = replica.leadership.subscribe();
-    let timeout = replica.node.settings.quorum_timeout();
+    let timeout = replica.node.timing().quorum_timeout();
     // Only the voter with the lowest ID starts an election immediately, because several simultaneous candidates could
     // split the vote. The others follow later, in case that candidate fails before it has sent them any entry.
     let is_first = voters.iter().all(|(id, _)| *id >= replica.id);
@@ -63,7 +63,7 @@ async fn write_first_entry(replica: Arc<Replica>, membership: Membership) {
 pub(crate) async fn campaign_first(replica: &Arc<Replica>, within: Duration) {
     let (environment, mut leadership) = (&replica.node.environment, replica.leadership.subscribe());
     let campaign = async {
-        let mut interval = PRE_VOTE_INTERVAL_MIN;
+        let mut interval = PRE_VOTE_INTERVAL_MIN + replica.node.timing().distance;
         // Stop once any election has begun, because another attempt would interrupt it.
         // A sole voter has begun one when it started.
         while let Ok(instance) = replica.instance()

@@ -38,7 +38,7 @@ impl CheckQuorum {
 /// Returns whether a quorum has responded recently, or `None` if the replica is not the leader.
 fn check(replica: &Replica) -> Option<bool> {
     let now = replica.node.now();
-    let is_recent = |at: Duration| now < at + replica.node.settings.quorum_timeout();
+    let is_recent = |at: Duration| now < at + replica.node.timing().quorum_timeout();
     replica.read(|raft| {
         let mut state = raft.leads().then(|| replica.check_quorum.0.lock())?;
         if state.term != raft.vote.term {
@@ -71,7 +71,7 @@ pub(crate) fn send_heartbeats(replica: &Arc<Replica>) {
 /// Any response counts, even a refusal.
 async fn probe(replica: Arc<Replica>, to: Member, vote: VoteRecord) {
     let (node, body) = (&replica.node, RequestBody::Inquire { last: LogPosition::default() });
-    let (sent_at, timeout) = (node.now(), node.settings.heartbeat());
+    let (sent_at, timeout) = (node.now(), node.timing().heartbeat_timeout());
     if let Ok(_) | Err(NetworkError::Refused(..)) = node.request(to, vote, body, timeout).await {
         replica.check_quorum.0.lock().probed_at.insert(to.0.0, sent_at);
         if replica.check_quorum.has_failed(vote.term) && check(&replica) == Some(true) {

@@ -71,7 +71,7 @@ impl Group {
         let leads = replica.leadership.borrow().leads;
         if !leads {
             // Use a short timeout, so that the read still has time to try another node.
-            let deadline = deadline.min(Duration::from_millis(2 * replica.node.settings.heartbeat_ms));
+            let deadline = deadline.min(2 * replica.node.timing().heartbeat_timeout());
             let poll = async {
                 let _polling = replica.confirmation.polling.lock().await;
                 poll_quiescent_leader(replica).await && poll_terms(replica).await
@@ -91,7 +91,7 @@ impl Group {
             }
             let sent_at = replica.node.now();
             if !poll_quiescent_followers(replica).await {
-                self.read_index(replica.node.settings.message_timeout()).await?;
+                self.read_index(replica.node.timing().message_timeout()).await?;
             }
             *replica.confirmation.polled_at.lock() = Some(sent_at);
             Ok(())
@@ -130,7 +130,7 @@ async fn poll_terms(replica: &Replica) -> bool {
     let Some((vote, voters)) = replica.read(|raft| (raft.vote, raft.members().voters)) else { return false };
     let (node, sent_at) = (&replica.node, replica.node.now());
     let ask = |voter| async move {
-        (voter, node.request(voter, vote, RequestBody::Term, node.settings.message_timeout()).await)
+        (voter, node.request(voter, vote, RequestBody::Term, node.timing().message_timeout()).await)
     };
     let mut answers: FuturesUnordered<_> = voters.into_iter().filter(|(id, _)| *id != replica.id).map(ask).collect();
     let mut agreed = BTreeSet::from([replica.id.0]);

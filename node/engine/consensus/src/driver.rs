@@ -35,7 +35,7 @@ pub(crate) enum Event {
     CommitNotice(PartitionId, NodeId, Request),
 }
 
-/// The driver's queue. A leader has one append and one heartbeat in flight for each follower, and
+/// The driver's queue. A leader has a bounded pipeline of appends and one heartbeat in flight for each follower, and
 /// `unsynced_bytes_max` bounds the writes.
 pub(crate) type Events = mpsc::UnboundedSender<Event>;
 
@@ -95,7 +95,7 @@ fn run_round(node: &Arc<Node>, events: &mut Vec<Event>, notices: &mut CommitNoti
     }
     for (receiver, (to, notice)) in notices.take_due(outgoing.has_entries(), now) {
         let kind = if outgoing.has_entries_for(to) { AppendKind::Entries } else { AppendKind::Heartbeat };
-        outgoing.add(Part { to, receiver, kind, message: encode(&notice), reply: None }, bytes_max);
+        outgoing.add(Part { to, receiver, kind, message: encode(&notice), bytes_ahead: 0, reply: None }, bytes_max);
     }
     outgoing.send(node);
 }
@@ -109,7 +109,7 @@ pub(crate) async fn run_ticks(node: Weak<Node>) {
             failover::tick(&replica, !disk_hangs && replica.leases.may_vote());
             check_quorum::send_heartbeats(&replica);
         }
-        let (environment, heartbeat) = (alive.environment.clone(), alive.settings.heartbeat());
+        let (environment, heartbeat) = (alive.environment.clone(), alive.timing().heartbeat());
         drop(alive);
         environment.sleep(heartbeat).await;
     }

@@ -25,7 +25,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The wait beyond the no-vote period, which the other voters started at nearly the same time.
 const MARGIN: Duration = Duration::from_millis(5);
-/// The time between the campaigns of two followers. It exceeds a round trip, so that they do not split the votes.
+/// The time between the campaigns of two near followers. It exceeds a round trip, so that they do not split the votes.
 const STAGGER: Duration = Duration::from_millis(30);
 /// Number of campaigns for one silence. The wait between them doubles.
 const CAMPAIGNS_MAX: u32 = 5;
@@ -53,7 +53,7 @@ struct ContactTimes {
 
 impl ContactTimes {
     fn has_missed_a_tick(&self, node: &Node) -> bool {
-        node.now() > self.ticked_at + 2 * node.settings.heartbeat()
+        node.now() > self.ticked_at + 2 * node.timing().heartbeat()
     }
 }
 
@@ -72,7 +72,7 @@ impl Contacts {
         Some(response)
     }
 
-    fn record_silence(&self, peer: NodeId, now: Duration) {
+    pub(crate) fn record_silence(&self, peer: NodeId, now: Duration) {
         self.0.lock().found_silent_at.insert(peer, now);
     }
 
@@ -109,8 +109,8 @@ pub(crate) struct Failover {
 pub(crate) fn tick(replica: &Arc<Replica>, may_campaign: bool) {
     quiescence::allow_elections(replica, may_campaign && has_timed_out(replica));
     let (node, Some((_, since)), true) = (&replica.node, silent_leader(replica), may_campaign) else { return };
-    let (next_tick_at, failover) = (node.now() + node.settings.heartbeat(), &replica.failover);
-    if next_tick_at >= since + node.settings.no_vote()
+    let (next_tick_at, failover) = (node.now() + node.timing().heartbeat(), &replica.failover);
+    if next_tick_at >= since + node.timing().no_vote()
         && failover.node_silent_since.lock().replace(since) != Some(since)
     {
         node.spawn("raft failover", campaign_during_silence(replica.clone(), since));
@@ -123,7 +123,7 @@ pub(crate) fn tick(replica: &Arc<Replica>, may_campaign: bool) {
 
 /// Returns when an active follower will have waited for an append for the no-vote period.
 fn append_overdue_at(replica: &Replica) -> Duration {
-    replica.leases.append_votes_from().max(replica.quiescence.woken_at() + replica.node.settings.no_vote())
+    replica.leases.append_votes_from().max(replica.quiescence.woken_at() + replica.node.timing().no_vote())
 }
 
 /// Returns whether the replica has had no append for the election timeout. The followers wait one tick more for each
@@ -132,7 +132,7 @@ fn has_timed_out(replica: &Replica) -> bool {
     let (settings, now) = (&replica.node.settings, replica.node.now());
     let timeout_at = replica.leases.append_votes_from() + ELECTION_TIMEOUT.saturating_sub(settings.no_vote());
     replica.read(|raft| raft.leader().is_none() || raft.leads()) == Some(true)
-        || now >= timeout_at && now >= timeout_at + settings.heartbeat() * rank(replica).saturating_sub(1)
+        || now >= timeout_at && now >= timeout_at + replica.node.timing().heartbeat() * rank(replica).saturating_sub(1)
 }
 
 /// Returns an active follower's leader, and the time since which that leader's node has been silent.
@@ -143,15 +143,19 @@ fn silent_leader(replica: &Replica) -> Option<(Member, Duration)> {
     (!replica.quiescence.is_quiescent()).then_some(((leader, peer), since))
 }
 
+fn stagger(node: &Node) -> Duration {
+    STAGGER + node.timing().distance
+}
+
 fn delay_for_rank(replica: &Replica) -> Duration {
-    MARGIN + STAGGER * rank(replica).saturating_sub(1)
+    MARGIN + stagger(&replica.node) * rank(replica).saturating_sub(1)
 }
 
 /// Campaigns after the no-vote period, for as long as the silence lasts and no election has begun. A pre-vote fails if
 /// another voter has a longer log, or has heard from the leader later.
 async fn campaign_during_silence(replica: Arc<Replica>, since: Duration) {
     let node = &replica.node;
-    let due_at = (since + node.settings.no_vote()).max(replica.leases.append_votes_from()) + delay_for_rank(&replica);
+    let due_at = (since + node.timing().no_vote()).max(replica.leases.append_votes_from()) + delay_for_rank(&replica);
     let mut wait = due_at.saturating_sub(node.now());
     for count in 1..=CAMPAIGNS_MAX {
         node.environment.sleep(wait).await;
@@ -160,7 +164,7 @@ async fn campaign_during_silence(replica: Arc<Replica>, since: Duration) {
         node.contacts.record_silence(peer, node.now());
         tracing::debug!(replica = replica.id.0, count, "the leader's node is silent; campaigning");
         instance.campaign();
-        wait = STAGGER * (1 << count);
+        wait = stagger(node) * (1 << count);
     }
 }
 
@@ -171,9 +175,9 @@ async fn campaign_if_leader_denies(replica: Arc<Replica>, overdue_at: Duration) 
     let mut wait = (overdue_at + delay_for_rank(&replica)).saturating_sub(node.now());
     for count in 1..=CAMPAIGNS_MAX {
         node.environment.sleep(wait).await;
-        wait = STAGGER * (1 << count);
+        wait = stagger(node) * (1 << count);
         let (Some(((id, peer), since)), Ok(instance)) = (leader(), replica.instance()) else { return };
-        if node.now() >= since + node.settings.no_vote() {
+        if node.now() >= since + node.timing().no_vote() {
             continue;
         }
         let (vote, last) = (instance.read(|raft| raft.vote), instance.last().unwrap_or_default());
@@ -186,19 +190,19 @@ async fn campaign_if_leader_denies(replica: Arc<Replica>, overdue_at: Duration) 
 }
 
 /// Asks a member who leads. Returns `None` early if its node then sends nothing at all for the no-vote period, or for
-/// 30 ms if it is known to be silent. The delay for this replica's rank is added to both.
+/// a round trip if it is known to be silent. The delay for this replica's rank is added to both.
 pub(crate) async fn ask_unless_silent(
     replica: &Replica,
     (vote, last): (VoteRecord, LogPosition),
     to: Member,
 ) -> Option<Result<Response, NetworkError>> {
     let (node, sent_at, peer) = (&replica.node, replica.node.now(), to.1);
-    let (sender, timeout) = (node.clone(), node.settings.message_timeout());
+    let (sender, timeout) = (node.clone(), node.timing().message_timeout());
     // In its own task, so that a late response still counts as contact.
     let request = async move { sender.request(to, vote, RequestBody::Inquire { last }, timeout).await };
     let mut request = Box::pin(node.complete("raft inquiry", request));
     let is_known_silent = node.contacts.is_known_silent(peer, sent_at);
-    let wait = if is_known_silent { STAGGER } else { node.settings.no_vote() };
+    let wait = if is_known_silent { stagger(node) } else { node.timing().no_vote() };
     match node.environment.timeout(wait + delay_for_rank(replica), &mut request).await {
         None if node_silent_since(node, peer) > sent_at => request.await,
         None if !is_known_silent => {

@@ -124,9 +124,7 @@ impl Group {
     pub fn lease(&self) -> Option<Lease> {
         let replica = &self.0;
         let now = replica.node.now();
-        let settings = &replica.node.settings;
-        let is_long = stator_mutants::is(Mutant::LeaseWithoutMargin);
-        let full = if is_long { settings.no_vote() } else { settings.lease() };
+        let (node, is_long) = (&replica.node, stator_mutants::is(Mutant::LeaseWithoutMargin));
         let is_quiescent = replica.quiescence.is_quiescent();
         let is_kept = stator_mutants::is(Mutant::LeaseNeverExpires)
             || is_quiescent && stator_mutants::is(Mutant::LeaseWhileQuiescent);
@@ -139,6 +137,7 @@ impl Group {
             {
                 return None;
             }
+            let full = if is_long { node.timing().no_vote() } else { node.distance.lease(&node.settings) };
             if raft.leads_alone() || is_kept {
                 return Some(Lease { term, left: full });
             }
@@ -244,6 +243,11 @@ impl Group {
     /// running.
     pub fn members(&self) -> Members {
         self.0.read(|raft| raft.members()).unwrap_or_default()
+    }
+
+    /// Returns the node's [distance](crate::Groups::set_distance) from the farthest zone.
+    pub fn distance(&self) -> Duration {
+        self.0.node.timing().distance
     }
 
     /// Records activity on the group, which postpones quiescence. Does not wake a quiescent group.

@@ -7,7 +7,10 @@ use crate::{
 use prometheus_client::registry::Registry;
 use stator_environment::{Environment, Network, RaftLog, Service};
 use stator_item::{NodeId, PartitionId, ReplicaId};
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::sync::{mpsc, watch};
 
 /// The replicas running on this node. Dropping this value abandons them without a clean shutdown, like a crash.
@@ -105,9 +108,20 @@ impl Groups {
         self.0.is_short_of_space.store(is_short, Ordering::Relaxed);
     }
 
+    /// Sets the round trip to the farthest zone, or zero if all zones are near. Periods and timeouts grow with it, and
+    /// above zero appends are pipelined. Call this at least once a second, because leases grow only at a later call.
+    /// A wrong value costs speed, but never safety.
+    pub fn set_distance(&self, distance: Duration) {
+        self.0.distance.set(distance, self.0.now());
+    }
+
     /// Handles a report from the node-level failure detector that `node` is dead. Local replicas of quiescent groups
     /// led by that node search for a new leader, a few at a time.
     pub fn node_is_dead(&self, node: NodeId) {
+        // Between distant zones, a search cannot afford to wait for that node for another no-vote period.
+        if !self.0.timing().distance.is_zero() {
+            self.0.contacts.record_silence(node, self.0.now());
+        }
         for replica in self.0.all().into_iter().filter(|replica| replica.quiescence.is_quiescent()) {
             if replica.read(|raft| raft.leader()).flatten().is_some_and(|leader| leader.1 == node) {
                 leader_search::forget_leader(&replica);

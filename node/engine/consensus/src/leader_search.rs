@@ -226,7 +226,7 @@ async fn find_leader(replica: &Replica, silent: Option<NodeId>) {
     }
     match inquire(replica, vote, last, silent).await {
         GroupState::Quiescent => quiesce_with_leader(replica, vote, last).await,
-        GroupState::Active => _ = wait(replica, replica.node.settings.message_timeout()).await,
+        GroupState::Active => _ = wait(replica, replica.node.timing().message_timeout()).await,
         GroupState::Leaderless => campaign(replica).await,
         GroupState::Unknown => {}
     }
@@ -256,7 +256,7 @@ pub(crate) async fn ask(
     to: ReplicaId,
     node: NodeId,
 ) -> Result<Response, NetworkError> {
-    replica.node.request((to, node), vote, RequestBody::Inquire { last }, replica.node.settings.message_timeout()).await
+    replica.node.request((to, node), vote, RequestBody::Inquire { last }, replica.node.timing().message_timeout()).await
 }
 
 /// Responds to another member that asks who the leader is. Returns `None` if this replica has stopped.
@@ -302,7 +302,7 @@ async fn quiesce_with_leader(replica: &Replica, vote: VoteRecord, last: LogPosit
         instance.wait_until_applied(last).await
     };
     // Give up after a timeout, because the next leader search will find the entries applied.
-    replica.node.environment.timeout(replica.node.settings.message_timeout(), apply).await;
+    replica.node.environment.timeout(replica.node.timing().message_timeout(), apply).await;
     if quiescence::quiesce(replica, vote, last) == Response::Active {
         tracing::debug!(replica = replica.id.0, "the group woke up before this replica could quiesce");
     }
@@ -314,13 +314,12 @@ async fn campaign(replica: &Replica) {
     if !no_vote.is_zero() && wait(replica, no_vote).await {
         return;
     }
-    let settings = &replica.node.settings;
     for _ in 0..CAMPAIGNS_MAX {
         if !replica.leases.may_vote() || replica.instance().map(|instance| instance.campaign()).is_err() {
             return;
         }
         // Wait before the next attempt, because other members may still be in the period in which they refuse to vote.
-        let timeout = settings.quorum_timeout_ms / 2;
+        let timeout = replica.node.timing().quorum_timeout().as_millis() as u64 / 2;
         let timeout = timeout + replica.node.environment.random.next_u64() % timeout.max(1);
         if wait(replica, Duration::from_millis(timeout)).await {
             return;

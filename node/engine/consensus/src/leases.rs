@@ -22,7 +22,6 @@ const POLL_JITTER: Duration = Duration::from_millis(10);
 /// All times are on the node's monotonic clock.
 pub(crate) struct Leases {
     clock: Arc<dyn Clock>,
-    no_vote: Duration,
     /// End of the no-vote period after a start or a snapshot message.
     votes_from: Mutex<Duration>,
     /// End of the no-vote period after an append that this replica has received, or that a follower has acknowledged.
@@ -41,7 +40,6 @@ impl Leases {
     pub(crate) fn new(node: &Node) -> Leases {
         Leases {
             clock: node.environment.clock.clone(),
-            no_vote: node.settings.no_vote(),
             votes_from: Mutex::default(),
             append_votes_from: Mutex::default(),
             transfer_term: AtomicU64::new(0),
@@ -63,9 +61,10 @@ impl Leases {
         self.no_vote_left().is_zero()
     }
 
-    /// Records that a follower has acknowledged an append. Must be called before openraft extends the lease.
-    pub(crate) fn record_acknowledgement(&self, sent_at: Duration) {
-        self.refuse_votes_until(sent_at + self.no_vote);
+    /// Records that a follower has acknowledged an append that named the period `no_vote`. Must be called before
+    /// openraft extends the lease.
+    pub(crate) fn record_acknowledgement(&self, sent_at: Duration, no_vote: Duration) {
+        self.refuse_votes_until(sent_at + no_vote);
     }
 
     /// Records an append whose leader relies on the period `no_vote`. Must be called before openraft handles it.

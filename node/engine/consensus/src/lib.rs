@@ -45,6 +45,7 @@ pub mod state_machine;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod unsynced;
 mod wire;
 

@@ -97,7 +97,7 @@ async fn propose(replica: &Arc<Replica>, term: u64, change: ChangeMembers<u64, u
     // The group may have quiesced while the caller was waiting for a new member.
     group.keep_active();
     if group.needs_read_index() {
-        group.read_index(replica.node.settings.message_timeout()).await?;
+        group.read_index(replica.node.timing().message_timeout()).await?;
     }
     let in_term = Precondition::CommittedLeaderId { committed_leader_id: term.into() };
     let changed = Box::pin(instance.raft.change_membership_if(change, true, [in_term])).await;
@@ -235,6 +235,6 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
 /// just started may not campaign yet.
 async fn may_campaign(replica: &Replica, vote: VoteRecord, last: Option<LogPosition>, to: Member) -> bool {
     let answer =
-        replica.node.request(to, vote, RequestBody::MayCampaign { last }, replica.node.settings.message_timeout());
+        replica.node.request(to, vote, RequestBody::MayCampaign { last }, replica.node.timing().message_timeout());
     matches!(answer.await, Ok(Response::MayCampaign))
 }

@@ -9,6 +9,7 @@ use crate::{
     log_store::LogStore,
     metrics::Metrics,
     replica::Replica,
+    timing::{Distance, Timing},
     unsynced::UnsyncedWrites,
     wire::{Request, RequestBody, Response},
 };
@@ -29,6 +30,7 @@ use tokio::sync::{oneshot, watch};
 
 pub(crate) struct Node {
     pub(crate) settings: Settings,
+    pub(crate) distance: Distance,
     pub(crate) id: NodeId,
     pub(crate) environment: Arc<Environment>,
     pub(crate) network: Arc<dyn Network>,
@@ -66,6 +68,7 @@ impl Node {
             is_short_of_space: AtomicBool::new(false),
             unapplied_bytes: AtomicUsize::new(0),
             settings,
+            distance: Distance::default(),
             id,
             environment: Arc::new(environment),
             network,
@@ -98,6 +101,10 @@ impl Node {
 
     pub(crate) fn now(&self) -> Duration {
         self.environment.clock.elapsed()
+    }
+
+    pub(crate) fn timing(&self) -> Timing<'_> {
+        self.distance.timing(&self.settings)
     }
 
     /// Returns the open replicas that are not quiescent.

@@ -96,7 +96,7 @@ fn set(replica: &Replica, quiescent: bool) {
 /// a replica that has just woken gives its leader time to make contact.
 pub(crate) fn allow_elections(replica: &Replica, is_allowed: bool) {
     let (Ok(instance), last) = (replica.instance(), replica.quiescence.last.lock()) else { return };
-    let has_waited = replica.node.now() >= last.woken_at + replica.node.settings.quorum_timeout();
+    let has_waited = replica.node.now() >= last.woken_at + replica.node.timing().quorum_timeout();
     instance.enable_elections(is_allowed && has_waited && !replica.quiescence.is_quiescent());
 }
 
@@ -170,7 +170,7 @@ struct QuiescePlan {
 
 /// Returns the quiesce request for the followers, if this replica is the leader and its group has no pending work.
 fn plan(replica: &Replica) -> Option<QuiescePlan> {
-    let (now, recent) = (replica.node.now(), Duration::from_millis(3 * replica.node.settings.heartbeat_ms));
+    let (now, recent) = (replica.node.now(), 3 * replica.node.timing().heartbeat());
     let plan = |raft: View<'_>| {
         let (vote, last, members) = (raft.vote, raft.applied()?, raft.members());
         // Quiesce only if all followers have responded recently. Otherwise the group would have no lease while the
@@ -203,7 +203,7 @@ async fn quiesce_group(replica: Arc<Replica>) {
     set(&replica, true);
     let requests = plan.followers.iter().map(|(to, node)| ask_to_quiesce(&replica, (plan.vote, plan.last), *to, *node));
     // A follower that misses the request must get a heartbeat before it would campaign.
-    let answers = replica.node.environment.timeout(replica.node.settings.heartbeat(), join_all(requests)).await;
+    let answers = replica.node.environment.timeout(replica.node.timing().heartbeat_timeout(), join_all(requests)).await;
     let have_agreed = answers.is_some_and(|answers| answers.into_iter().all(|agreed| agreed));
     // Check again, because an entry may have been proposed just before the flag was set. If quiescing fails, the next
     // heartbeats wake any followers that did quiesce.
@@ -219,7 +219,7 @@ pub(crate) async fn ask_to_quiesce(
     to: ReplicaId,
     node: NodeId,
 ) -> bool {
-    let deadline = Duration::from_millis(2 * replica.node.settings.heartbeat_ms);
+    let deadline = 2 * replica.node.timing().heartbeat_timeout();
     let answer = replica.node.request((to, node), vote, RequestBody::Quiesce { last }, deadline).await;
     matches!(answer, Ok(Response::Quiescent))
 }

@@ -54,7 +54,7 @@ async fn answer(node: &Node, message: Bytes, is_batched: bool) -> Result<Bytes, 
     // timeout too, because waiting messages would use up the transport's capacity while the disk hangs.
     let timeout = match is_batched && rest.is_empty() {
         true => Duration::from_millis(node.settings.heartbeat_ms / 2),
-        false => 2 * node.settings.message_timeout(),
+        false => 2 * node.timing().message_timeout(),
     };
     let response = async {
         if replica.is_installing() {
@@ -77,8 +77,11 @@ async fn answer_running(
 ) -> Result<Response, String> {
     let vote = request.vote;
     match request.body {
-        RequestBody::Append { previous, committed, entries_count, no_vote_ms } => {
+        RequestBody::Append { previous, committed, entries_count, no_vote_ms, is_pipelined } => {
             let entries = decode_entries(previous, entries_count, rest).map_err(|error| error.to_string())?;
+            if is_pipelined {
+                Box::pin(wait_for_predecessor(replica, instance, previous)).await?;
+            }
             // A deposed leader gets no acknowledgement, and must not delay an election.
             if vote.term >= instance.read(|raft| raft.vote.term) {
                 replica.leases.record_append(Duration::from_millis(no_vote_ms));
@@ -106,6 +109,18 @@ async fn answer_running(
         RequestBody::Inquire { last } => Ok(leader_search::answer(replica, vote, last).ok_or(STOPPED)?),
         RequestBody::Term => Ok(Response::Term(instance.read(|raft| raft.vote.term))),
     }
+}
+
+/// Waits for the entries before a pipelined append, which has its own task and may have overtaken them. A conflict
+/// would make the leader search this log. The wait is short, because other groups share the response.
+async fn wait_for_predecessor(
+    replica: &Replica,
+    instance: &Instance,
+    previous: Option<LogPosition>,
+) -> Result<(), &'static str> {
+    let timeout = Duration::from_millis(replica.node.settings.heartbeat_ms / 2);
+    let arrived = replica.node.environment.timeout(timeout, instance.wait_until_written(previous)).await;
+    arrived.flatten().ok_or("the entries before this append have not arrived")
 }
 
 async fn answer_append(

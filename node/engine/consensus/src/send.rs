@@ -6,7 +6,7 @@ use crate::{
     driver::Event,
     node::Node,
     replica::Replica,
-    wire::{Request, Response, encode_append},
+    wire::{Request, RequestBody, Response, encode_append},
 };
 use bytes::Bytes;
 use stator_environment::Service;
@@ -31,18 +31,22 @@ pub(crate) struct Part {
     pub(crate) receiver: u64,
     pub(crate) kind: AppendKind,
     pub(crate) message: Bytes,
+    /// The size of the group's earlier appends that are in flight to the receiver.
+    pub(crate) bytes_ahead: usize,
     /// Is dropped if the append fails. A commit notice has none.
     pub(crate) reply: Option<oneshot::Sender<Response>>,
 }
 
-/// Sends an append with the next round. Returns `None` if it was not sent, was refused or has timed out.
+/// Sends an append with the next round, behind `bytes_ahead` bytes of earlier ones. Returns `None` if it was not sent,
+/// was refused or has timed out.
 pub(crate) async fn append(
     replica: &Replica,
     to: NodeId,
-    kind: AppendKind,
+    (kind, bytes_ahead): (AppendKind, usize),
     header: Request,
     entries: Vec<Entry>,
 ) -> Option<Response> {
+    let RequestBody::Append { no_vote_ms, .. } = header.body else { return None };
     if replica.check_quorum.has_failed(header.vote.term) {
         return None;
     }
@@ -50,10 +54,10 @@ pub(crate) async fn append(
     node.metrics.appends.inc_by(u64::from(!entries.is_empty()));
     let message = encode_append(&header, &entries);
     drop(entries);
-    node.notify_driver(Event::Append(Part { to, receiver: header.to, kind, message, reply: Some(reply) }));
+    node.notify_driver(Event::Append(Part { to, receiver: header.to, kind, message, bytes_ahead, reply: Some(reply) }));
     let response = response.await.ok()?;
     if matches!(response, Response::Appended | Response::Conflict { .. }) {
-        replica.leases.record_acknowledgement(sent_at);
+        replica.leases.record_acknowledgement(sent_at, Duration::from_millis(no_vote_ms));
     }
     Some(response)
 }
@@ -68,15 +72,17 @@ struct Batch {
     messages: Vec<Bytes>,
     replies: Vec<Option<oneshot::Sender<Response>>>,
     bytes: usize,
+    bytes_ahead: usize,
 }
 
 impl Outgoing {
-    pub(crate) fn add(&mut self, Part { to, kind, message, reply, .. }: Part, bytes_max: usize) {
+    pub(crate) fn add(&mut self, Part { to, kind, message, bytes_ahead, reply, .. }: Part, bytes_max: usize) {
         let batches = self.0.entry((kind, to)).or_default();
         let count_max = if kind == AppendKind::CatchUp { 1 } else { batch::MESSAGES_MAX };
         let fits = |batch: &mut Batch| batch.messages.len() < count_max && batch.bytes + message.len() <= bytes_max;
         let mut batch = batches.pop_if(fits).unwrap_or_default();
         batch.bytes += message.len();
+        batch.bytes_ahead = batch.bytes_ahead.max(bytes_ahead);
         batch.messages.push(message);
         batch.replies.push(reply);
         batches.push(batch);
@@ -95,8 +101,10 @@ impl Outgoing {
             for batch in batches {
                 node.metrics.append_batches.inc_by(u64::from(kind == AppendKind::Entries));
                 let timeout = match kind {
-                    AppendKind::Heartbeat => node.settings.heartbeat(),
-                    AppendKind::Entries | AppendKind::CatchUp => node.settings.append_timeout(batch.bytes),
+                    AppendKind::Heartbeat => node.timing().heartbeat_timeout(),
+                    AppendKind::Entries | AppendKind::CatchUp => {
+                        node.timing().append_timeout(batch.bytes_ahead + batch.bytes)
+                    }
                 };
                 // Commit notices stay with the entries, whose packets they can share.
                 let has_heartbeats = kind == AppendKind::Heartbeat && batch.replies.iter().any(Option::is_some);

@@ -7,7 +7,8 @@ use std::time::Duration;
 pub(crate) const NO_VOTE_MAX: Duration = Duration::from_millis(1_250);
 
 /// Settings for all Raft groups. Leases are safe even if nodes differ in them, because each append names the no-vote
-/// period that its leader relies on.
+/// period that its leader relies on. The periods and timeouts are those of near zones, and grow with
+/// [the distance](crate::Groups::set_distance).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// Interval between heartbeats of an active leader, in milliseconds.
@@ -107,36 +108,15 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the no-vote period: how long this node's followers refuse to vote for others after an append.
+    /// Returns the shortest no-vote period, which is also the one that openraft itself observes.
     pub fn no_vote(&self) -> Duration {
         Duration::from_millis(self.no_vote_ms)
     }
 
-    pub(crate) fn heartbeat(&self) -> Duration {
-        Duration::from_millis(self.heartbeat_ms)
-    }
-
-    pub(crate) fn quorum_timeout(&self) -> Duration {
-        Duration::from_millis(self.quorum_timeout_ms)
-    }
-
     /// Returns the time after which a follower without leader contact, or a leader without confirmation by a majority,
-    /// counts as isolated. It is long enough for an election and one retry.
+    /// counts as isolated. It is long enough for an election and one retry. It bounds the staleness of reads, so it
+    /// does not grow with the distance.
     pub(crate) fn isolation_timeout(&self) -> Duration {
-        4 * self.message_timeout()
-    }
-
-    pub(crate) fn lease(&self) -> Duration {
-        Duration::from_millis(self.lease_ms)
-    }
-
-    pub(crate) fn message_timeout(&self) -> Duration {
-        Duration::from_millis(self.message_timeout_ms)
-    }
-
-    /// Returns the timeout of an append of `bytes` bytes: the message timeout plus 250 ms per whole MiB. An entry
-    /// cannot be split, so with a fixed timeout a large entry would be retried forever on a slow link.
-    pub(crate) fn append_timeout(&self, bytes: usize) -> Duration {
-        self.message_timeout() + Duration::from_millis(250 * (bytes >> 20) as u64)
+        Duration::from_millis(4 * self.message_timeout_ms)
     }
 }

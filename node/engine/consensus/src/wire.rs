@@ -36,6 +36,8 @@ pub(crate) enum RequestBody {
         entries_count: u32,
         /// The time for which the receiver must vote for no other replica, because the leader's lease relies on it.
         no_vote_ms: u64,
+        /// Whether the entries up to `previous` may still be on their way, so that the receiver waits for them.
+        is_pipelined: bool,
     },
     Vote {
         last: Option<LogPosition>,

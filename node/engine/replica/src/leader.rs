@@ -147,7 +147,7 @@ impl Leader {
             let accepts = self.accepts_commands();
             let accepts_new = accepts && self.reading_ahead.len() < READ_AHEAD_MAX;
             let until_cleanup = self.next_cleanup.map_or(Duration::MAX, |at| at.saturating_sub(now));
-            let until_flush = self.batch.time_left(&self.rounds, now);
+            let until_flush = self.batch.time_left(&self.rounds, self.group.distance(), now);
             let event = tokio::select! {
                 biased;
                 changed = self.leadership.changed() => if changed.is_ok() { Event::Leadership } else { Event::Closed },
@@ -240,12 +240,22 @@ impl Leader {
         match &self.evaluation {
             // This replica is not the leader, so flushing the batch refuses its commands.
             None => !leadership.leads,
-            Some(evaluation) if evaluation.is_idle() => {
+            Some(evaluation) if evaluation.is_idle() || self.may_pipeline(evaluation) => {
                 self.batch.start_waiting(now);
-                self.batch.time_left(&self.rounds, now) == Some(Duration::ZERO)
+                self.batch.time_left(&self.rounds, self.group.distance(), now) == Some(Duration::ZERO)
             }
             Some(_) => false,
         }
+    }
+
+    /// Returns whether the next entry need not wait for those in flight, which take a round trip between distant zones.
+    fn may_pipeline(&self, evaluation: &Evaluation) -> bool {
+        !self.group.distance().is_zero() && !self.is_draining && self.has_capacity(evaluation)
+    }
+
+    fn has_capacity(&self, evaluation: &Evaluation) -> bool {
+        let (settings, is_near) = (&self.shared.settings, self.group.distance().is_zero());
+        evaluation.has_capacity(if is_near { settings.entries_in_flight_max } else { settings.distant_entries_max })
     }
 
     fn end_evaluation(&mut self, reason: &'static str) {
@@ -292,7 +302,7 @@ impl Leader {
             return false;
         }
         match &self.evaluation {
-            Some(evaluation) => evaluation.has_capacity(&self.shared.settings) && self.batch.has_capacity(),
+            Some(evaluation) => self.has_capacity(evaluation) && self.batch.has_capacity(),
             None => !self.leadership.borrow().leads,
         }
     }
@@ -383,7 +393,7 @@ impl Leader {
         let proposed_at = self.shared.environment.clock.elapsed();
         self.proposals
             .push(Box::pin(async move { Proposal { proposed_at, commands, outcome: proposal.await.map(drop) } }));
-        self.rounds.record_proposal();
+        self.rounds.record_proposal(proposed_at);
     }
 
     fn on_proposal(&mut self, Proposal { proposed_at, commands, outcome }: Proposal) {

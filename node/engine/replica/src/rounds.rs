@@ -7,6 +7,9 @@
 //!
 //! A round never waits for entries in flight, so a slow partition cannot hold up the others. A single client that sends
 //! one command at a time never waits.
+//!
+//! Between distant zones, a partition does not wait for its own entries in flight either. Rounds then start at short
+//! intervals, so that the partitions still share them.
 
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -21,6 +24,8 @@ pub struct Rounds {
 
 #[derive(Default)]
 struct State {
+    /// When an entry was last proposed.
+    proposed_at: Duration,
     /// When commands were last answered.
     answered_at: Duration,
     /// The number of commands answered since the last round, and how many new ones have arrived after them.
@@ -34,8 +39,12 @@ impl Rounds {
         self.started.notified()
     }
 
-    pub(crate) fn record_proposal(&self) {
-        *self.state.lock() = State::default();
+    pub(crate) fn proposed_at(&self) -> Duration {
+        self.state.lock().proposed_at
+    }
+
+    pub(crate) fn record_proposal(&self, now: Duration) {
+        *self.state.lock() = State { proposed_at: now, ..State::default() };
         self.started.notify_waiters();
     }
 
@@ -85,7 +94,7 @@ mod tests {
         for answered_at in [10 * MS, 20 * MS] {
             rounds.record_arrivals(1);
             assert_eq!(rounds.due_at(LINGER), Duration::ZERO);
-            rounds.record_proposal();
+            rounds.record_proposal(answered_at - MS);
             rounds.record_completion(1, answered_at);
         }
     }

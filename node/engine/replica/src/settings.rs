@@ -10,8 +10,10 @@ pub struct Settings {
     pub mailbox_commands_max: usize,
     /// Maximum number of entries per partition that are proposed but not yet applied.
     pub entries_in_flight_max: usize,
+    /// Replaces `entries_in_flight_max` between distant zones.
+    pub distant_entries_max: usize,
     /// While earlier entries are in flight, the leader proposes another entry only if at least this many commands are
-    /// queued. Larger entries improve throughput on a busy node, whereas more entries in flight hide network latency.
+    /// queued, or if the zones are distant. Larger entries improve throughput on a busy node.
     pub commands_ahead_min: usize,
     /// Time budget for evaluating one batch of commands. Once it is used up, the remaining writes to large items move
     /// to the next batch.
@@ -38,6 +40,7 @@ impl Default for Settings {
         Settings {
             mailbox_commands_max: 4_096,
             entries_in_flight_max: 4,
+            distant_entries_max: 32,
             commands_ahead_min: 64,
             batch_time_slice: Duration::from_millis(50),
             read_threads_max: 8,

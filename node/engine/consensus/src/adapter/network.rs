@@ -2,7 +2,7 @@
 //!
 //! openraft does not cancel a request at its timeout, so each one has a deadline of ours.
 
-use super::{Context, Types, types::Vote};
+use super::{Context, Types, pipeline::Pipeline, types::Vote};
 use crate::{
     Member,
     driver::Event,
@@ -24,12 +24,13 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
 use stator_environment::DiskError;
 use stator_item::{NodeId, ReplicaId};
 use std::sync::{Arc, atomic::Ordering};
 
-type Append = AppendEntriesRequest<Types>;
-type RpcResult<T> = Result<T, RPCError<Types>>;
+pub(super) type Append = AppendEntriesRequest<Types>;
+pub(super) type RpcResult<T> = Result<T, RPCError<Types>>;
 
 pub(super) struct Links(pub(super) Arc<Context>);
 
@@ -39,7 +40,7 @@ pub(super) struct Link {
     to: Member,
     is_for_heartbeats: bool,
     /// The vote of the last append, if that has failed.
-    failed: Option<Vote>,
+    failed: Mutex<Option<Vote>>,
 }
 
 /// Returns the error after which openraft waits for a heartbeat interval before it retries.
@@ -51,7 +52,12 @@ impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, id: u64, node: &u64) -> Link {
-        Link { context: self.0.clone(), to: (ReplicaId(id), NodeId(*node)), is_for_heartbeats: false, failed: None }
+        Link {
+            context: self.0.clone(),
+            to: (ReplicaId(id), NodeId(*node)),
+            is_for_heartbeats: false,
+            failed: Mutex::default(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, id: u64, node: &u64) -> Link {
@@ -64,14 +70,25 @@ impl Link {
         self.context.replica().ok_or_else(|| unreachable("the replica has stopped"))
     }
 
-    fn header(&self, append: &Append) -> Request {
+    pub(super) fn is_distant(&self) -> bool {
+        !self.context.node.timing().distance.is_zero()
+    }
+
+    fn header(&self, append: &Append, is_pipelined: bool) -> Request {
         let (previous, committed) = (append.prev_log_id.map(Into::into), append.leader_commit.map(Into::into));
-        let (entries_count, no_vote_ms) = (append.entries.len() as u32, self.context.node.settings.no_vote_ms);
-        let body = RequestBody::Append { previous, committed, entries_count, no_vote_ms };
+        let (entries_count, no_vote) = (append.entries.len() as u32, self.context.node.timing().no_vote());
+        let no_vote_ms = no_vote.as_millis() as u64;
+        let body = RequestBody::Append { previous, committed, entries_count, no_vote_ms, is_pipelined };
         Request { to: self.to.0.0, vote: append.vote.into(), body }
     }
 
-    async fn append(&self, append: Append, is_first: bool) -> RpcResult<AppendResult<Types>> {
+    /// Sends an append behind `bytes_ahead` bytes of entries that are in flight. The first of a stream may be a probe.
+    pub(super) async fn append(
+        &self,
+        append: Append,
+        is_first: bool,
+        bytes_ahead: usize,
+    ) -> RpcResult<AppendResult<Types>> {
         let (replica, previous, last) = (self.replica()?, append.prev_log_id, append.last_log_id());
         // openraft postpones a purge while a follower is being sent those entries, so a slow one could fill the disk.
         if !append.entries.is_empty() && previous.next_index() < self.context.purge_end.load(Ordering::Relaxed) {
@@ -82,7 +99,8 @@ impl Link {
             true => AppendKind::CatchUp,
             false => AppendKind::Entries,
         };
-        match (send::append(&replica, self.to.1, kind, self.header(&append), append.entries).await, previous) {
+        let header = self.header(&append, bytes_ahead > 0);
+        match (send::append(&replica, self.to.1, (kind, bytes_ahead), header, append.entries).await, previous) {
             (Some(Response::Appended), _) => Ok(Ok(last)),
             (Some(Response::Conflict { hint }), Some(log_id)) => {
                 let hint = hint.map(|hint| ConflictHint::new(hint.into_iter().map(Into::into).collect()));
@@ -97,32 +115,21 @@ impl Link {
         }
     }
 
-    /// Sends the next of `requests` that needs a response. openraft allows fewer responses than requests.
-    async fn send_next(
-        &mut self,
-        requests: &mut (impl Stream<Item = Append> + Unpin),
-        is_first: bool,
-    ) -> Option<RpcResult<AppendResult<Types>>> {
-        let mut append = requests.next().await?;
-        // The first request may be a probe. A later one without entries only has a new commit position.
-        while !is_first && append.entries.is_empty() {
-            self.context.node.notify_driver(Event::CommitNotice(
-                self.context.partition,
-                self.to.1,
-                self.header(&append),
-            ));
-            append = requests.next().await?;
-        }
-        let (vote, result) = (append.vote, self.append(append, is_first).await);
-        self.failed = (result.is_err() && !self.is_for_heartbeats).then_some(vote);
-        Some(result)
+    pub(super) fn send_commit_notice(&self, append: &Append, is_pipelined: bool) {
+        let notice = Event::CommitNotice(self.context.partition, self.to.1, self.header(append, is_pipelined));
+        self.context.node.notify_driver(notice);
+    }
+
+    pub(super) fn record_result(&self, vote: Vote, has_failed: bool) {
+        *self.failed.lock() = (has_failed && !self.is_for_heartbeats).then_some(vote);
     }
 
     /// Returns whether the follower responds again after a failure. Until then no entries are read for it.
     async fn is_reachable(&self) -> bool {
-        let (Some(vote), Ok(replica)) = (self.failed, self.replica()) else { return true };
-        let empty = self.header(&Append { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None });
-        send::append(&replica, self.to.1, AppendKind::CatchUp, empty, Vec::new()).await.is_some()
+        let failed = *self.failed.lock();
+        let (Some(vote), Ok(replica)) = (failed, self.replica()) else { return true };
+        let empty = self.header(&Append { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None }, false);
+        send::append(&replica, self.to.1, (AppendKind::CatchUp, 0), empty, Vec::new()).await.is_some()
     }
 
     async fn request_vote(&self, vote: Vote, body: RequestBody) -> RpcResult<VoteResponse<Types>> {
@@ -131,7 +138,7 @@ impl Link {
         if !replica.leases.may_grant(matches!(body, RequestBody::Vote { for_transfer: true, .. })) {
             return Err(unreachable("a lease may still be valid"));
         }
-        match node.request(self.to, vote.into(), body, node.settings.message_timeout()).await {
+        match node.request(self.to, vote.into(), body, node.timing().message_timeout()).await {
             Ok(Response::Voted { vote, granted, last }) => {
                 Ok(VoteResponse::new(Vote::from(vote), last.map(Into::into), granted))
             }
@@ -149,10 +156,9 @@ impl RaftNetworkV2<Types> for Link {
     type SnapshotData = ();
 
     async fn append_entries(&mut self, append: Append, _: RPCOption) -> RpcResult<AppendResult<Types>> {
-        self.append(append, true).await
+        self.append(append, true, 0).await
     }
 
-    /// Keeps one append in flight. Entries that are proposed meanwhile share the next one.
     fn stream_append<'s, S: Stream<Item = Append> + Send + Unpin + 'static>(
         &'s mut self,
         requests: S,
@@ -162,8 +168,8 @@ impl RaftNetworkV2<Types> for Link {
             if !self.is_reachable().await {
                 return Err(unreachable("the follower does not respond"));
             }
-            let responses = stream::unfold((self, requests, true), |(link, mut requests, is_first)| async move {
-                Some((link.send_next(&mut requests, is_first).await?, (link, requests, false)))
+            let responses = stream::unfold(Pipeline::new(self, requests), |mut pipeline| async move {
+                Some((pipeline.next_response().await?, pipeline))
             });
             Ok(responses.boxed())
         })
@@ -177,7 +183,7 @@ impl RaftNetworkV2<Types> for Link {
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> RpcResult<VoteResponse<Types>> {
         let (node, voted_at) = (&self.context.node, *self.context.voted_at.lock());
         // Votes wait for the voters' disks but pre-votes do not, so an early retry would always start a new term.
-        if voted_at.is_some_and(|at| node.now() < at + node.settings.quorum_timeout()) {
+        if voted_at.is_some_and(|at| node.now() < at + node.timing().quorum_timeout()) {
             return Err(unreachable("an election is in progress"));
         }
         self.request_vote(request.vote, RequestBody::PreVote { last: request.last_log_id.map(Into::into) }).await
@@ -195,7 +201,7 @@ impl RaftNetworkV2<Types> for Link {
         }
         let (target, last) = (*request.to_node_id(), request.last_log_id().map(|last| (*last).into()));
         let body = RequestBody::Transfer { target, last };
-        match node.request(self.to, vote, body, node.settings.message_timeout()).await {
+        match node.request(self.to, vote, body, node.timing().message_timeout()).await {
             Ok(Response::Transferring) => Ok(Ok(())),
             _ => Err(unreachable("the transfer was refused or has timed out")),
         }

@@ -55,7 +55,7 @@ impl Group {
         if replica.is_installing() {
             let others = members.iter().filter(|(id, _)| *id != replica.id);
             let body = || RequestBody::Inquire { last: LogPosition::default() };
-            let timeout = node.settings.message_timeout();
+            let timeout = node.timing().message_timeout();
             join_all(others.map(|to| node.request(*to, VoteRecord::default(), body(), timeout))).await;
         }
     }

@@ -136,10 +136,11 @@ impl Sender<'_> {
             let entries = self.entries_after(last, goal.index + 1)?;
             let next = entries.last().map_or(last, |entry| entry.log_id.into());
             let (previous, entries_count) = (Some(last), entries.len() as u32);
-            let no_vote_ms = self.replica.node.settings.no_vote_ms;
-            let body = RequestBody::Append { previous, committed: Some(goal), entries_count, no_vote_ms };
+            let no_vote_ms = self.replica.node.timing().no_vote().as_millis() as u64;
+            let body =
+                RequestBody::Append { previous, committed: Some(goal), entries_count, no_vote_ms, is_pipelined: false };
             let header = Request { to: self.to.0.0, vote: self.vote, body };
-            match send::append(self.replica, self.to.1, AppendKind::CatchUp, header, entries).await {
+            match send::append(self.replica, self.to.1, (AppendKind::CatchUp, 0), header, entries).await {
                 Some(Response::Appended) if next == last => return Ok(last == goal),
                 Some(Response::Appended) => last = next,
                 Some(Response::HigherVote(higher)) => return Err(SendError::HigherVote(higher)),

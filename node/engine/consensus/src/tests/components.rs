@@ -28,13 +28,6 @@ fn raft_settings_are_accepted_at_each_limit_and_rejected_just_beyond_it() {
 }
 
 #[test]
-fn append_timeout_grows_with_the_size_of_the_message() {
-    let settings = Settings::default();
-    assert_eq!(settings.append_timeout(1_000), settings.message_timeout());
-    assert_eq!(settings.append_timeout(20 << 20).as_millis(), 6_250);
-}
-
-#[test]
 fn decoding_a_malformed_entry_fails() {
     let entry = encode_entry(&entries(2, 1..=1)[0]);
     let with = |at: usize, byte| Bytes::from([&entry[..at], &[byte], &entry[at + 1..]].concat());

@@ -219,7 +219,7 @@ impl Peer {
         self.port.call(node(1), service, message, 100 * DEADLINE).await.ok()
     }
 
-    async fn send(&self, body: RequestBody, entries: &[Entry]) -> Option<Response> {
+    pub async fn send(&self, body: RequestBody, entries: &[Entry]) -> Option<Response> {
         let message = encode_append(&Request { to: replica(1).0, vote: self.vote, body }, entries);
         Some(decode(&self.call(Service::Raft, message).await?).expect("the response should decode"))
     }
@@ -230,8 +230,17 @@ impl Peer {
 
     pub async fn append(&self, previous: LogPosition, entries: &[Entry], committed: LogPosition) -> Option<Response> {
         let (previous, committed, entries_count) = (Some(previous), Some(committed), entries.len() as u32);
-        self.send(RequestBody::Append { previous, committed, entries_count, no_vote_ms: self.no_vote_ms }, entries)
-            .await
+        self.send(
+            RequestBody::Append {
+                previous,
+                committed,
+                entries_count,
+                no_vote_ms: self.no_vote_ms,
+                is_pipelined: false,
+            },
+            entries,
+        )
+        .await
     }
 
     /// Bootstraps the replica by sending it a complete log up to [`LAST`].
@@ -241,6 +250,7 @@ impl Peer {
             previous: None,
             committed: Some(LAST),
             entries_count: 6,
+            is_pipelined: false,
             no_vote_ms: self.no_vote_ms,
         };
         assert_eq!(self.send(body, &log).await, Some(Response::Appended));

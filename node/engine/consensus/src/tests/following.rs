@@ -26,6 +26,27 @@ fn follower_applies_committed_entries_and_adopts_a_newer_leaders_log() {
 }
 
 #[test]
+fn pipelined_append_waits_briefly_for_the_entries_before_it() {
+    run(async {
+        let fixture = Fixture::follower(settings()).await;
+        let peer = fixture.peer(LEADER);
+        let pipelined = async |index: u64| {
+            let (previous, no_vote_ms) = (Some(at(2, index - 1)), NO_VOTE_MS);
+            let body =
+                RequestBody::Append { previous, committed: None, entries_count: 1, no_vote_ms, is_pipelined: true };
+            peer.send(body, &entries(2, index..=index)).await
+        };
+        let overtaken = async {
+            pause(50).await;
+            pipelined(6).await
+        };
+        let responses = tokio::join!(pipelined(8), pipelined(7), overtaken);
+        assert_eq!(<[_; 3]>::from(responses), [const { Some(Response::Appended) }; 3]);
+        assert_eq!(pipelined(10).await, None, "a conflict would make the leader search the log");
+    });
+}
+
+#[test]
 fn entries_and_votes_are_not_acknowledged_until_durable() {
     for fault in [Fault::Hangs, Fault::Fails] {
         run(async {
@@ -244,7 +265,13 @@ fn batched_heartbeats_are_answered_independently() {
         // Replica 7 blocks because it must first save its leader's vote, and replica 8 does not exist.
         fixture.cluster.log(1).break_syncs(Fault::Hangs);
         let heartbeat = |number, previous| {
-            let body = RequestBody::Append { previous, committed: None, entries_count: 0, no_vote_ms: NO_VOTE_MS };
+            let body = RequestBody::Append {
+                previous,
+                committed: None,
+                entries_count: 0,
+                no_vote_ms: NO_VOTE_MS,
+                is_pipelined: false,
+            };
             encode(&Request { to: replica(number).0, vote: LEADER, body })
         };
         let sent = [heartbeat(7, None), heartbeat(1, Some(LAST)), heartbeat(8, None), heartbeat(1, Some(at(2, 9)))];

@@ -163,8 +163,13 @@ fn replica_requests_a_new_snapshot_after_an_interrupted_transfer() {
             let peer = fixture.peer(if cause == "another leader" { leader(3, 3) } else { LEADER });
             assert_eq!(fixture.peer(leader(1, 3)).heartbeat(LAST).await, Some(Response::HigherVote(LEADER)));
             assert_eq!(peer.heartbeat(LAST).await, Some(conflict(&[])), "{cause}");
-            let from_the_start =
-                RequestBody::Append { previous: None, committed: None, entries_count: 0, no_vote_ms: NO_VOTE_MS };
+            let from_the_start = RequestBody::Append {
+                previous: None,
+                committed: None,
+                entries_count: 0,
+                no_vote_ms: NO_VOTE_MS,
+                is_pipelined: false,
+            };
             assert_eq!(peer.ask(from_the_start).await, Some(Response::NeedsSnapshot));
             assert_eq!(peer.ask(RequestBody::Inquire { last: LAST }).await, Some(Response::NotLeading));
             assert_eq!(

@@ -9,8 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const VOTE: VoteRecord = VoteRecord { term: 7, candidate: 3, elected: true };
 
 fn append(previous: Option<LogPosition>, entries: &[Entry]) -> Bytes {
-    let body =
-        RequestBody::Append { previous, committed: previous, entries_count: entries.len() as u32, no_vote_ms: 650 };
+    let body = RequestBody::Append {
+        previous,
+        committed: previous,
+        entries_count: entries.len() as u32,
+        no_vote_ms: 650,
+        is_pipelined: false,
+    };
     encode_append(&Request { to: 5, vote: VOTE, body }, entries)
 }
 

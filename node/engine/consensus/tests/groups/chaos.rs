@@ -56,6 +56,23 @@ async fn watch_leases(cluster: Shared) {
     }
 }
 
+/// Keeps changing the distance that each node assumes, and with it the lease, the no-vote period and the pipelining.
+async fn vary_distances(cluster: Shared, mut rng: Rng) {
+    let mut distances_ms = [0; NODES as usize];
+    loop {
+        if rng.below(4) == 0 {
+            distances_ms[rng.below(NODES) as usize] = [0, 20, 300][rng.below(3) as usize];
+        }
+        for (number, distance_ms) in (1..).zip(distances_ms) {
+            let cluster = cluster.lock();
+            if cluster.try_group(number).is_some() {
+                cluster.groups(number).set_distance(Duration::from_millis(distance_ms));
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
 async fn inject_fault(cluster: &Shared, rng: &mut Rng) {
     let number = 1 + rng.below(NODES);
     let pause = Duration::from_millis(200 + rng.below(3_000));
@@ -110,6 +127,9 @@ async fn run(seed: u64) -> (usize, u64) {
     let acknowledged: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
     let until = tokio::time::Instant::now() + SIMULATED;
     let leases = tokio::spawn(watch_leases(cluster.clone()));
+    if seed % 2 == 1 {
+        tokio::spawn(vary_distances(cluster.clone(), Rng(!seed)));
+    }
     let writers: Vec<_> = (0..3)
         .map(|writer| {
             tokio::spawn(write(cluster.clone(), seed * 10 + writer, writer * 1_000_000, acknowledged.clone(), until))

@@ -4,6 +4,8 @@
 //! [round](crate::rounds). That wait does not happen if entries take less than [`ENTRY_TIME_MIN`], and lasts no longer
 //! than an entry takes or than [`WAIT_MAX`]. A batch preserves the order of its commands, but the leader may defer
 //! writes to large items to the next batch.
+//!
+//! Between distant zones they wait only for the next round, even if the partition has entries in flight.
 
 use super::BATCH_COMMANDS_MAX;
 use crate::Rounds;
@@ -13,12 +15,14 @@ use std::time::Duration;
 const ENTRY_TIME_MIN: Duration = Duration::from_millis(2);
 /// Maximum time that a batch waits for a round.
 const WAIT_MAX: Duration = Duration::from_millis(10);
+/// Between distant zones, at most this many rounds start within one round trip.
+const ROUNDS_PER_ROUND_TRIP: u32 = 16;
 
 /// Commands that will share the next Raft log entry.
 pub(super) struct Batch<C> {
     commands: Vec<C>,
-    /// When the batch began to wait for a round, on the monotonic clock. `None` if the batch is empty or entries are in
-    /// flight.
+    /// When the batch began to wait for a round, on the monotonic clock. `None` if the batch is empty or waits for
+    /// entries in flight.
     waits_since: Option<Duration>,
     /// Moving average of the time from proposing a log entry to replying to its commands.
     entry_time: Duration,
@@ -45,16 +49,24 @@ impl<C> Batch<C> {
         self.commands.len() < BATCH_COMMANDS_MAX
     }
 
-    /// Starts waiting for a round. Call this when the batch has commands and no entry is in flight.
+    /// Starts waiting for a round. Call this when the batch has commands and waits for no entry in flight.
     pub fn start_waiting(&mut self, now: Duration) {
         self.waits_since.get_or_insert(now);
     }
 
-    /// Returns the time until the batch must be flushed, or `None` if it does not wait for a round.
-    pub fn time_left(&self, rounds: &Rounds, now: Duration) -> Option<Duration> {
+    /// Returns the time until the batch must be flushed, or `None` if it does not wait for a round. `distance` is
+    /// the round trip to the farthest zone, or zero.
+    pub fn time_left(&self, rounds: &Rounds, distance: Duration, now: Duration) -> Option<Duration> {
         let since = self.waits_since?;
         if self.entry_time < ENTRY_TIME_MIN || !self.has_capacity() {
             return Some(Duration::ZERO);
+        }
+        if !distance.is_zero() {
+            // The time that an entry takes beyond the round trip shows how busy the nodes are. As between near zones,
+            // there is one entry in that time, so that entries grow with the load.
+            let round_trip = distance.min(self.entry_time);
+            let interval = (self.entry_time - round_trip).clamp(round_trip / ROUNDS_PER_ROUND_TRIP, round_trip / 2);
+            return Some((rounds.proposed_at().min(since) + interval).saturating_sub(now));
         }
         let linger = self.entry_time.min(WAIT_MAX);
         Some(rounds.due_at(linger).min(since + linger).saturating_sub(now))
@@ -93,15 +105,28 @@ mod tests {
         for (commands, entry_ms, left_ms) in [(1, 1, 0), (1, 8, 7), (1, 900, 9), (BATCH_COMMANDS_MAX, 8, 0)] {
             let mut batch = waiting(commands, entry_ms * MS);
             batch.start_waiting(now);
-            assert_eq!(batch.time_left(&rounds, now), Some(left_ms * MS), "{commands} commands, {entry_ms} ms");
-            assert_eq!((batch.take().len(), batch.time_left(&rounds, now)), (commands, None));
+            assert_eq!(
+                batch.time_left(&rounds, Duration::ZERO, now),
+                Some(left_ms * MS),
+                "{commands} commands, {entry_ms} ms"
+            );
+            assert_eq!((batch.take().len(), batch.time_left(&rounds, Duration::ZERO, now)), (commands, None));
+        }
+    }
+
+    #[test]
+    fn rounds_between_distant_zones_are_a_sixteenth_of_a_round_trip_apart_unless_the_nodes_are_busy() {
+        for (proposed_ms, entry_ms, left_ms) in [(900, 82, 0), (999, 82, 4), (999, 100, 19), (999, 900, 39)] {
+            let rounds = Rounds::default();
+            rounds.record_proposal(proposed_ms * MS);
+            assert_eq!(waiting(1, entry_ms * MS).time_left(&rounds, 80 * MS, 1_000 * MS), Some(left_ms * MS));
         }
     }
 
     #[test]
     fn batch_does_not_wait_for_an_entry_of_another_partition_that_is_in_flight() {
         let rounds = Rounds::default();
-        rounds.record_proposal();
-        assert_eq!(waiting(1, 8 * MS).time_left(&rounds, 1_000 * MS), Some(Duration::ZERO));
+        rounds.record_proposal(1_000 * MS);
+        assert_eq!(waiting(1, 8 * MS).time_left(&rounds, Duration::ZERO, 1_000 * MS), Some(Duration::ZERO));
     }
 }

@@ -8,7 +8,6 @@ use crate::{
     effects_memory::{self, Reservation},
     mailbox::QueuedCommand,
     rows::{LiveRows, is_not_in_memory},
-    settings::Settings,
     shared::{AppliedNotice, Shared},
 };
 use bytes::Bytes;
@@ -100,8 +99,8 @@ impl Evaluation {
         self.overlay.last_number()
     }
 
-    pub fn has_capacity(&self, settings: &Settings) -> bool {
-        self.in_flight.len() < settings.entries_in_flight_max && !self.overlay.is_full()
+    pub fn has_capacity(&self, entries_max: usize) -> bool {
+        self.in_flight.len() < entries_max && !self.overlay.is_full()
     }
 
     /// Returns whether every write that the leader has evaluated is already applied.
