@@ -1,7 +1,7 @@
 //! Server side of `stator tables replicas`, and its lines in `stator status`.
 
 use stator_catalog::{
-    AcceleratorView, Catalog, Change, ReplicaCount, TableDescription, replica_count::tables_with_five_replicas, voters,
+    Catalog, Change, ReplicaCount, TableDescription, placement::Zones, replica_count::tables_with_five_replicas, voters,
 };
 use stator_cluster::{
     Node,
@@ -11,7 +11,7 @@ use stator_proto::admin::{SetReplicaCountReply, SetReplicaCountRequest};
 use tonic::Status;
 
 fn has_nodes_for_five(catalog: &Catalog) -> bool {
-    AcceleratorView(catalog).storage_nodes().count() >= ReplicaCount::Five as usize
+    Zones::of(catalog).places() >= ReplicaCount::Five as usize
 }
 
 /// Returns the number of voters of each partition of the table and its indexes.
@@ -27,6 +27,11 @@ pub(crate) async fn set(node: &Node, request: SetReplicaCountRequest) -> Result<
         None => None,
         Some(3) => Some(ReplicaCount::Three),
         Some(5) if has_nodes_for_five(&catalog) => Some(ReplicaCount::Five),
+        Some(5) if Zones::of(&catalog).are_enforced() => {
+            return Err(Status::failed_precondition(
+                "five replicas need five storage nodes, of which at most two count in each zone: add nodes first",
+            ));
+        }
         Some(5) => return Err(Status::failed_precondition("five replicas need five storage nodes: add nodes first")),
         Some(_) => return Err(Status::invalid_argument("a table has 3 or 5 replicas")),
     };
@@ -47,6 +52,10 @@ pub(crate) fn warnings(catalog: &Catalog) -> Vec<String> {
     let warning = |name: &str| match has_nodes_for_five(catalog) {
         true => format!(
             "table {name} has fewer than five replicas: the others are being added, which needs five live nodes"
+        ),
+        false if Zones::of(catalog).are_enforced() => format!(
+            "table {name} has fewer than five replicas: add storage nodes until there are five, of which at most two \
+             count in each zone, or run `stator tables replicas {name} 3`"
         ),
         false => format!(
             "table {name} has fewer than five replicas: add storage nodes until there are five, or run `stator tables \

@@ -131,7 +131,8 @@ impl Balancer {
         }
         let has_plans = catalog.plans().len() > 0 || Resizes(catalog).plans().next().is_some();
         if is_due {
-            let is_balancing = |step: &Move| !matches!(step, Move::Leader { reason: Reason::Count, .. });
+            let is_balancing =
+                |step: &Move| !matches!(step, Move::Leader { reason: Reason::Count | Reason::Origin, .. });
             self.view.is_converging = moves.iter().any(is_balancing) || self.view.is_converging && has_plans;
         }
         self.is_idle = moves.is_empty() && !has_plans;
@@ -196,7 +197,7 @@ impl Balancer {
         // Successors inherit their predecessor's load until it is measured, or their nodes would seem to be idle.
         for id in Resizes(catalog).all_retired() {
             let Some(retired) = view.partitions.get_mut(&id) else { continue };
-            let PartitionStats { load: Load { reads, writes }, log, next_leader, cooldown, .. } =
+            let PartitionStats { load: Load { reads, writes }, log, origins, next_leader, cooldown, .. } =
                 std::mem::take(retired);
             // The last report may still include the items, which belong to the successors now.
             *retired = PartitionStats { bytes: log.bytes, log, next_leader, cooldown, ..PartitionStats::default() };
@@ -206,6 +207,9 @@ impl Balancer {
                 if stats.measurements == 0 {
                     stats.load.reads += share * reads;
                     stats.load.writes += share * writes;
+                }
+                if stats.origins.is_empty() {
+                    stats.origins = origins.clone();
                 }
             }
         }
@@ -246,6 +250,7 @@ impl Balancer {
         match step {
             Move::Reverse { .. } => cooldown.retry = now + period,
             Move::Leader { reason: Reason::Load, .. } => cooldown.leader = now + period,
+            Move::Leader { reason: Reason::Origin, .. } => stats.next_leader = None,
             Move::Exchange(exchange) => {
                 cooldown.replicas.retain(|(_, until)| now < *until);
                 cooldown.replicas.push((exchange.to, now + period));
@@ -284,6 +289,7 @@ fn reclassified(round: &Round<'_>) -> Vec<(PartitionId, bool, bool)> {
 
 /// Adds a measurement to the partition's exponential moving average. The first few are averaged with equal weights.
 fn add_measurement(stats: &mut PartitionStats, reported: &PartitionLoad) {
+    stats.origins.add(reported.origins.as_ref());
     let Some(rates) = reported.rates else { return };
     stats.measurements = (stats.measurements + 1).min(AVERAGED_MEASUREMENTS);
     let weight = 1.0 / f64::from(stats.measurements);

@@ -2,6 +2,7 @@
 
 use crate::{
     Move, Reason,
+    origins::{is_much_nearer, is_near_enough, requests_near},
     round::{Group, Measure, Round},
 };
 use stator_catalog::Role;
@@ -12,10 +13,15 @@ use std::{cmp::Reverse, collections::BTreeMap};
 const TRANSFERS_MAX: u32 = 8;
 
 /// Returns the healthy nodes that could lead the group.
-fn eligible<'a>(round: &'a Round<'_>, group: &'a Group<'_>) -> impl Iterator<Item = NodeId> {
+fn able<'a>(round: &'a Round<'_>, group: &'a Group<'_>) -> impl Iterator<Item = NodeId> {
     let voters = group.description.members.iter().filter(|member| member.role == Role::Voter);
     let intact = voters.filter(|member| !round.catalog.is_lost(member.replica));
     intact.map(|member| member.node).filter(|node| round.nodes[*node].is_healthy)
+}
+
+/// Returns those of them that are not far from the group's requests.
+fn eligible<'a>(round: &'a Round<'_>, group: &'a Group<'_>) -> impl Iterator<Item = NodeId> {
+    able(round, group).filter(|node| is_near_enough(round, group, *node))
 }
 
 fn transfer(round: &mut Round<'_>, at: usize, (from, to): (NodeId, NodeId), reason: Reason) {
@@ -34,9 +40,25 @@ pub(crate) fn follow_replicas(round: &mut Round<'_>) {
         let group = round.groups[at];
         if let Some(to) = group.stats.next_leader
             && round.is_available(&group)
-            && eligible(round, &group).any(|node| node == to)
+            && able(round, &group).any(|node| node == to)
         {
             round.propose(at, Move::Leader { partition: group.id(), to, reason: Reason::Follow });
+        }
+    }
+}
+
+/// Transfers leaderships to the zones that their requests come from. This also runs while a zone is down.
+pub(crate) fn follow_requests(round: &mut Round<'_>) {
+    for at in 0..round.groups.len() {
+        let group = round.groups[at];
+        let is_free = !group.is_changing && !group.is_exempt() && group.stats.cooldown.retry <= round.view.now;
+        let Some(from) = group.leader.filter(|_| is_free && !group.stats.origins.is_empty()) else { continue };
+        let requests = |node: &NodeId| requests_near(round, &group, *node);
+        let nearer = eligible(round, &group).filter(|to| is_much_nearer(round, &group, from, *to));
+        if let Some(to) = nearer.max_by(|a, b| requests(a).total_cmp(&requests(b)))
+            && round.nodes[from].transfers < TRANSFERS_MAX
+        {
+            transfer(round, at, (from, to), Reason::Origin);
         }
     }
 }

@@ -12,6 +12,7 @@ pub mod cut;
 mod leaders;
 mod lost_nodes;
 mod moves;
+mod origins;
 mod repair;
 mod replicas;
 pub mod report;

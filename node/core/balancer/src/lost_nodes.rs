@@ -1,6 +1,9 @@
 //! Decides when an unresponsive node is presumed lost, so that its replicas are replaced without an operator.
 
-use stator_catalog::{AcceleratorView, Catalog, placement::REPLICAS_MAX};
+use stator_catalog::{
+    AcceleratorView, Catalog,
+    placement::{REPLICAS_MAX, Zones},
+};
 use stator_item::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +31,13 @@ impl LostNodes {
         if is_network_suspect(catalog, responsive.len(), &silent) {
             // Wait for the whole delay after the fault, because the nodes will not all return at the same moment.
             self.0.clear();
+        }
+        // The votes of a silent zone stay there unless three other zones can take them. Its nodes get the whole delay
+        // once one of them is back.
+        let live_zones =
+            Zones::of_nodes(catalog, view.storage_nodes().map(|node| node.id).filter(|id| alive.contains(id)));
+        if Zones::of(catalog).are_enforced() && !live_zones.are_enforced() {
+            self.0.retain(|id, _| catalog.node(*id).is_some_and(|node| live_zones.contains(&node.info.zone)));
         }
         let can_replace = view.storage_nodes().filter(|node| alive.contains(&node.id)).count() >= REPLICAS_MAX;
         let is_overdue = |since: Duration| can_replace && delay.is_some_and(|delay| now.saturating_sub(since) >= delay);

@@ -77,6 +77,8 @@ pub enum Reason {
     Count,
     /// The leadership follows a replica that has moved.
     Follow,
+    /// The zones are distant, and the partition's requests come from another one than its leader's.
+    Origin,
     /// The partition is to merge with the given one, and must first be on the same nodes.
     Merge(PartitionId),
 }
@@ -86,8 +88,9 @@ pub(crate) fn moves(mut round: Round<'_>, mode: Mode) -> Vec<Move> {
     repair::reverse_stalled(&mut round);
     repair::repair(&mut round);
     leaders::follow_replicas(&mut round);
+    replicas::separate_zones(&mut round, mode);
+    leaders::follow_requests(&mut round);
     if mode >= Mode::Moves {
-        replicas::separate_zones(&mut round);
         replicas::relieve_disks(&mut round);
         streams::relieve_quotas(&mut round);
         if mode == Mode::All {

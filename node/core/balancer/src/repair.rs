@@ -7,7 +7,7 @@ use crate::{
 };
 use stator_catalog::{
     Member, MembershipProposal, Role,
-    placement::{REPLICAS_MAX, has_majority, target_replica_count},
+    placement::{REPLICAS_MAX, has_majority, target_replica_count, voters_per_zone},
 };
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
@@ -85,7 +85,7 @@ fn is_voter(member: &Member) -> bool {
 /// Returns a proposal for a better membership of the group, or `None` if no change is needed or possible.
 fn better_members(round: &Round<'_>, group: &Group<'_>) -> Option<MembershipProposal> {
     let (catalog, nodes, partition) = (round.catalog, &round.nodes, group.description);
-    let target_count = target_replica_count(catalog, partition, round.usable_count);
+    let target_count = target_replica_count(catalog, partition, round.places);
     let (mut keep, gone): (Vec<Member>, Vec<Member>) =
         partition.members.iter().partition(|member| nodes[member.node].is_usable && !catalog.is_lost(member.replica));
     // A current voter must lead the membership change. If all voters are on nodes being decommissioned, keep one until
@@ -94,9 +94,8 @@ fn better_members(round: &Round<'_>, group: &Group<'_>) -> Option<MembershipProp
         keep.extend(gone.iter().find(|member| has_majority(catalog, &[**member], &round.view.alive)));
     }
     let shrinks = !stator_mutants::is(Mutant::KeepRemovedVoters);
-    if keep.len() > target_count.max(REPLICAS_MAX) && shrinks {
-        keep.sort_by_key(|member| (!nodes[member.node].is_alive, Some(member.node) != group.leader));
-        keep.truncate(target_count);
+    if partition.members.len() > target_count.max(REPLICAS_MAX) && shrinks {
+        shrink(round, group, &mut keep, target_count);
     }
 
     let mut taken: Vec<NodeId> = keep.iter().map(|member| member.node).collect();
@@ -129,7 +128,45 @@ fn better_members(round: &Round<'_>, group: &Group<'_>) -> Option<MembershipProp
         return None;
     }
     let add = added.iter().map(|node| (*node, role)).collect();
-    Some(MembershipProposal { partition: partition.id, epoch: partition.epoch, keep, add })
+    let proposal = MembershipProposal { partition: partition.id, epoch: partition.epoch, keep, add };
+    round.zones.check(partition, &proposal).is_ok().then_some(proposal)
+}
+
+/// Removes the members that a group of `target_count` has no place for: first by zone, then those on dead nodes.
+fn shrink(round: &Round<'_>, group: &Group<'_>, keep: &mut Vec<Member>, target_count: usize) {
+    keep.sort_by_key(|member| (!round.nodes[member.node].is_alive, Some(member.node) != group.leader));
+    let mut taken = Vec::new();
+    let is_surplus = |member: &mut Member| {
+        let is_full = is_zone_full(round, group, &taken, member.node);
+        taken.push(member.node);
+        is_full
+    };
+    let surplus: Vec<Member> = keep.extract_if(.., is_surplus).collect();
+    if !keeps_zone_rule(round, group) {
+        keep.extend(surplus);
+    }
+    if keep.len() > target_count.max(REPLICAS_MAX) {
+        keep.truncate(target_count);
+    }
+}
+
+/// Returns whether the zone rule allows the group no voter on `node` besides those on `taken`.
+fn is_zone_full(round: &Round<'_>, group: &Group<'_>, taken: &[NodeId], node: NodeId) -> bool {
+    let in_zone = taken.iter().filter(|other| round.nodes[**other].zone == round.nodes[node].zone).count();
+    round.zones.are_enforced()
+        && in_zone >= voters_per_zone(target_replica_count(round.catalog, group.description, round.places))
+}
+
+fn keeps_zone_rule(round: &Round<'_>, group: &Group<'_>) -> bool {
+    round.zones.with_majority(&group.description.members).is_none()
+}
+
+/// Returns the live nodes that may get another replica of a group that has replicas on `taken`. A group that survives
+/// the loss of any zone rather stays short of a replica than give that up.
+fn candidates<'a>(round: &'a Round<'_>, group: &'a Group<'_>, taken: &'a [NodeId]) -> impl Iterator<Item = NodeId> {
+    let live = round.nodes.iter().filter(|(_, node)| node.is_usable && node.is_alive).map(|(id, _)| id);
+    let keeps_rule = keeps_zone_rule(round, group);
+    live.filter(move |id| !(taken.contains(id) || keeps_rule && is_zone_full(round, group, taken, *id)))
 }
 
 /// Returns whether a repair may put a replica of the group on the node. A partition keeps fewer replicas rather than
@@ -140,12 +177,13 @@ fn fits(round: &Round<'_>, group: &Group<'_>, node: NodeId) -> bool {
 
 /// Returns whether the group is short of a replica only because no disk has room for it.
 pub(crate) fn lacks_space(round: &Round<'_>, group: &Group<'_>) -> bool {
+    if !needs_repair(round, group) {
+        return false;
+    }
     let is_kept = |member: &&Member| round.nodes[member.node].is_usable && !round.catalog.is_lost(member.replica);
-    let kept = || group.description.members.iter().filter(is_kept);
-    let live = round.nodes.iter().filter(|(_, node)| node.is_usable && node.is_alive).map(|(id, _)| id);
-    let mut candidates = live.filter(|id| kept().all(|member| member.node != *id)).peekable();
-    needs_repair(round, group)
-        && kept().count() < target_replica_count(round.catalog, group.description, round.usable_count)
+    let kept: Vec<NodeId> = group.description.members.iter().filter(is_kept).map(|member| member.node).collect();
+    let mut candidates = candidates(round, group, &kept).peekable();
+    kept.len() < target_replica_count(round.catalog, group.description, round.places)
         && candidates.peek().is_some()
         && !candidates.any(|node| fits(round, group, node))
 }
@@ -154,15 +192,15 @@ pub(crate) fn lacks_space(round: &Round<'_>, group: &Group<'_>) -> bool {
 /// snapshots is still preferred to one in a worse zone, and the repair then waits for it.
 fn next_node(round: &Round<'_>, group: &Group<'_>, taken: &[NodeId]) -> Option<NodeId> {
     let nodes = &round.nodes;
-    let free = nodes.iter().filter(|(id, node)| node.is_usable && node.is_alive && !taken.contains(id));
-    let best = free.filter(|(id, _)| fits(round, group, *id)).min_by_key(|(_, node)| {
+    candidates(round, group, taken).filter(|id| fits(round, group, *id)).min_by_key(|id| {
+        let node = &nodes[*id];
         (
+            is_zone_full(round, group, taken, *id),
             !node.is_healthy || node.is_disk_above(DISK_USED_MAX, group.stats.bytes),
             taken.iter().any(|other| nodes[*other].is_usable && nodes[*other].zone == node.zone),
             node.is_disk_above(DISK_TARGET_MAX, group.stats.bytes),
             !round.has_slots(node.slots_in, group),
             node.amounts[Measure::Count as usize] as u64,
         )
-    });
-    best.map(|(id, _)| id)
+    })
 }

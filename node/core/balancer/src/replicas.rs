@@ -1,7 +1,8 @@
 //! Rules 2 and 6: move replicas of healthy partitions for the sake of zones, disk space and balance.
 
 use crate::{
-    Exchange, Move, Reason,
+    Exchange, Mode, Move, Reason,
+    origins::is_near_enough,
     round::{BAND, Band, Group, MEASURES, Measure, Round},
 };
 use stator_catalog::{Member, MembershipProposal, Role};
@@ -74,12 +75,13 @@ pub(crate) fn exchange(round: &mut Round<'_>, at: usize, (from, to): (NodeId, No
     round.propose(at, Move::Exchange(Exchange { proposal, from, to, interim_leader, reason }));
 }
 
-/// Moves replicas that share a zone into zones that their partition uses less.
-pub(crate) fn separate_zones(round: &mut Round<'_>) {
+/// Moves replicas that share a zone into zones that their partition uses less. With `Mode::Off`, it moves only
+/// those that break the zone rule.
+pub(crate) fn separate_zones(round: &mut Round<'_>, mode: Mode) {
     let mut zones: Vec<usize> = round.nodes.healthy().map(|id| round.nodes[id].zone).collect();
     zones.sort_unstable();
     zones.dedup();
-    if zones.len() < 2 {
+    if zones.len() < 2 || mode == Mode::Off && !round.zones.are_enforced() {
         return;
     }
     for at in 0..round.groups.len() {
@@ -96,7 +98,10 @@ pub(crate) fn separate_zones(round: &mut Round<'_>) {
             continue;
         };
         let shared = crowding(&from);
-        if zones.iter().all(|zone| in_zone(*zone) + 1 >= shared) || !can_leave(round, &group, from) {
+        if zones.iter().all(|zone| in_zone(*zone) + 1 >= shared) || !can_make_room(round, &group, from) {
+            continue;
+        }
+        if (mode == Mode::Off || group.is_retired) && round.zones.with_majority(members).is_none() {
             continue;
         }
         let is_better =
@@ -231,8 +236,10 @@ impl Goal {
             limits[at] = spare.min(room).max(1.0);
         }
         let fitting = candidates.iter().filter(|(amounts, _)| amounts.iter().zip(limits).all(|(of, max)| *of <= max));
-        fitting
-            .map(|(_, at)| *at)
-            .find(|at| can_receive(round, &round.groups[*at], from, to) && can_leave(round, &round.groups[*at], from))
+        fitting.map(|(_, at)| *at).find(|at| {
+            let group = &round.groups[*at];
+            let stays_near = || is_near_enough(round, group, to) || !is_near_enough(round, group, from);
+            can_receive(round, group, from, to) && can_leave(round, group, from) && stays_near()
+        })
     }
 }

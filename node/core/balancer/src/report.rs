@@ -1,7 +1,8 @@
 //! The load reports that the catalog's leader fetches from each node. A report lists only the changes since the last.
 
 use serde::{Deserialize, Serialize};
-use stator_item::{KeyPart, KeyPosition, PartitionId, Token};
+use stator_item::{KeyPart, KeyPosition, NodeId, PartitionId, Token};
+use std::collections::BTreeMap;
 
 /// The load that one write puts on each replica, relative to one read.
 const REPLICATION_WEIGHT: f64 = 2.0;
@@ -73,6 +74,9 @@ pub struct PartitionLoad {
     pub load_cut: Option<KeyPosition>,
     /// The partition key that gets more than half of the requests.
     pub dominant_key: Option<DominantKey>,
+    /// The clients' writes and strong reads since the last measurement, by the node that received them from the client.
+    /// `None` if all zones are near.
+    pub origins: Option<BTreeMap<NodeId, u64>>,
 }
 
 /// The disk space that a partition's change log takes, after compression.

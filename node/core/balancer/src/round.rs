@@ -10,7 +10,7 @@ use crate::{
 use stator_catalog::{
     AcceleratorView, Catalog, Member, PartitionDescription, TableStatus,
     loading::{is_building, is_loading},
-    placement::{has_majority, target, target_replica_count},
+    placement::{Zones, has_majority, target, target_replica_count},
     resize::Resizes,
 };
 use stator_item::{NodeId, PartitionId, TableId};
@@ -133,7 +133,7 @@ impl Nodes {
         }
     }
 
-    fn contains(&self, id: NodeId) -> bool {
+    pub fn contains(&self, id: NodeId) -> bool {
         id.0 < self.0.len() as u64
     }
 
@@ -230,6 +230,9 @@ pub(crate) struct Round<'a> {
     /// All groups in the order of their ids.
     pub groups: Vec<Group<'a>>,
     pub usable_count: usize,
+    pub zones: Zones<'a>,
+    /// The number of usable nodes that can be voters of one group.
+    pub places: usize,
     pub moves: Vec<Move>,
 }
 
@@ -265,7 +268,10 @@ impl<'a> Round<'a> {
         let nodes = Nodes::new(catalog, view);
         let usable_count = nodes.iter().filter(|(_, node)| node.is_usable).count();
         let groups = Vec::with_capacity(catalog.partitions().len());
-        let mut round = Round { catalog, view, settings, nodes, groups, usable_count, moves: Vec::new() };
+        let usable = nodes.iter().filter(|(_, node)| node.is_usable).map(|(id, _)| id);
+        let (zones, places) = (Zones::of(catalog), Zones::of_nodes(catalog, usable).places());
+        let mut round =
+            Round { catalog, view, settings, nodes, groups, usable_count, zones, places, moves: Vec::new() };
         // Walk the maps in step, because a lookup for each of 100,000 partitions would take most of the round.
         let (mut stats, mut leaders) = (view.partitions.iter().peekable(), view.leaders.iter().peekable());
         let retired: BTreeSet<PartitionId> = Resizes(catalog).all_retired().collect();
@@ -299,8 +305,8 @@ impl<'a> Round<'a> {
         };
         group.leader = stats.next_leader.filter(is_member).or(current_leader);
         group.is_changing |= plan.is_some() || is_resizing;
-        group.is_complete = members.len() == target_replica_count(catalog, description, self.usable_count)
-            && members.iter().all(is_intact);
+        group.is_complete =
+            members.len() == target_replica_count(catalog, description, self.places) && members.iter().all(is_intact);
         for member in members {
             let node = &mut self.nodes[member.node];
             node.groups.push(self.groups.len());

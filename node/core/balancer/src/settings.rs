@@ -5,7 +5,8 @@ use std::time::Duration;
 /// The number of measurements over which a partition's load is averaged.
 pub(crate) const AVERAGED_MEASUREMENTS: u32 = 6;
 
-/// Selects the rules that run besides repairing, draining and balancing the number of leaders.
+/// Selects the rules that run besides repairing, draining, the zone rule, and placing leaders by their number and by
+/// the origin of their requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Mode {
     /// No further rules.

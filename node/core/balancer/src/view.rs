@@ -1,6 +1,9 @@
 //! The state of the cluster that the rules read, besides the catalog.
 
-use crate::report::{DominantKey, Load, LogLoad, Resources};
+use crate::{
+    origins::Origins,
+    report::{DominantKey, Load, LogLoad, Resources},
+};
 use stator_item::{KeyPosition, NodeId, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,6 +43,7 @@ pub(crate) struct PartitionStats {
     pub load: Load,
     /// The number of measurements in `load`, up to the length of the average.
     pub measurements: u32,
+    pub origins: Origins,
     pub is_throttled: bool,
     pub size_cut: Option<KeyPosition>,
     pub load_cut: Option<KeyPosition>,

@@ -6,7 +6,7 @@
 
 use crate::{
     AcceleratorView, Catalog, CatalogRefusal, Member, NodeState, Outcome, Role, partitions_on,
-    placement::{configurations, has_majority},
+    placement::{REPLICAS_MAX, Zones, configurations, has_majority},
 };
 use serde::{Deserialize, Serialize};
 use stator_item::NodeId;
@@ -23,13 +23,19 @@ pub struct Decommission {
 
 impl Decommission {
     /// Returns an error if a Raft group in which the node votes has no live majority now, or would have none without
-    /// the node.
+    /// the node. Also if the node is alive, and the cluster would keep three nodes but no longer three zones.
     pub fn check(&self, catalog: &Catalog) -> Result<(), CatalogRefusal> {
         let node = self.node;
         let staying: BTreeSet<NodeId> =
             AcceleratorView(catalog).storage_nodes().map(|other| other.id).filter(|other| *other != node).collect();
         if staying.is_empty() {
             return Err(CatalogRefusal::LastNode(node));
+        }
+        // A dead node may go, because its zone may be lost for good.
+        let ends_zone_rule =
+            Zones::of(catalog).are_enforced() && !Zones::of_nodes(catalog, staying.iter().copied()).are_enforced();
+        if ends_zone_rule && staying.len() >= REPLICAS_MAX && self.alive.contains(&node) {
+            return Err(CatalogRefusal::LastNodeOfZone(node));
         }
         // Count only nodes that still belong to the cluster, because a node may have been removed since it last
         // responded.

@@ -3,6 +3,9 @@
 
 #[cfg(test)]
 mod tests;
+mod zones;
+
+pub use zones::{ZONES_MIN, Zones, voters_per_zone};
 
 use crate::{
     AcceleratorView, Billing, Catalog, KeySpan, Member, ON_DEMAND_WARM, PartitionDescription, ReplicaCount, Role,
@@ -53,7 +56,7 @@ pub(crate) fn partitions_of_system_table(catalog: &Catalog, table: SystemTable) 
     partitions_of_new_table(ON_DEMAND_WARM, nodes_count, None).max(for_nodes)
 }
 
-/// Returns the number of replicas that a partition should have in a cluster of `nodes_count` nodes.
+/// Returns the number of replicas that a partition should have if `nodes_count` nodes [can vote](Zones::places).
 pub fn target_replica_count(catalog: &Catalog, partition: &PartitionDescription, nodes_count: usize) -> usize {
     let is_catalog = partition.id == PartitionId::CATALOG;
     possible_count(
@@ -106,6 +109,9 @@ pub(crate) struct ReplicaPlacer {
     nodes: BTreeMap<NodeId, Candidate>,
     /// In a two-node cluster, the node that gets the only voter of each new partition.
     voter_of_two: Option<NodeId>,
+    /// See [`Zones::places`].
+    places: usize,
+    are_zones_enforced: bool,
 }
 
 impl ReplicaPlacer {
@@ -129,7 +135,8 @@ impl ReplicaPlacer {
         // catalog available.
         let is_responsive = |node: &NodeId| !avoid.contains(node);
         let voter_of_two = catalogs_voter.into_iter().chain(nodes.keys().copied()).find(is_responsive);
-        ReplicaPlacer { nodes, voter_of_two }
+        let zones = Zones::of(catalog);
+        ReplicaPlacer { nodes, voter_of_two, places: zones.places(), are_zones_enforced: zones.are_enforced() }
     }
 
     fn count(&self) -> usize {
@@ -158,8 +165,10 @@ impl ReplicaPlacer {
     /// index in its table, and is used to spread the initial leaders over the nodes.
     fn place_partition(&mut self, number: u64, requested: ReplicaCount) -> Vec<(NodeId, Role)> {
         let mut taken: BTreeSet<NodeId> = BTreeSet::new();
-        while taken.len() < possible_count(requested, self.count())
-            && let Some(node) = self.next_node(&taken)
+        let count = possible_count(requested, self.places);
+        let per_zone = if self.are_zones_enforced { voters_per_zone(count) } else { count };
+        while taken.len() < count
+            && let Some(node) = self.next_node(&taken, per_zone)
         {
             taken.insert(node);
         }
@@ -175,17 +184,18 @@ impl ReplicaPlacer {
         nodes.into_iter().map(|node| (node, Role::Voter)).collect()
     }
 
-    /// Picks the node for another replica of a partition that already has replicas on `taken`. Prefers responsive
-    /// nodes, then unused zones, then the node with the fewest replicas.
-    fn next_node(&mut self, taken: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let zones: BTreeSet<&str> =
+    /// Picks the node for another replica of a partition that already has replicas on `taken`. A zone gets at most
+    /// `per_zone`. Prefers responsive nodes, then unused zones, then the node with the fewest replicas.
+    fn next_node(&mut self, taken: &BTreeSet<NodeId>, per_zone: usize) -> Option<NodeId> {
+        let zones: Vec<&str> =
             taken.iter().filter_map(|node| self.nodes.get(node)).map(|candidate| candidate.zone.as_str()).collect();
+        let in_zone_of = |candidate: &Candidate| zones.iter().filter(|zone| **zone == candidate.zone).count();
         let best = self
             .nodes
             .iter()
-            .filter(|(node, _)| !taken.contains(node))
+            .filter(|(node, candidate)| !taken.contains(node) && in_zone_of(candidate) < per_zone)
             .min_by_key(|(node, candidate)| {
-                (candidate.avoided, zones.contains(candidate.zone.as_str()), candidate.replicas_count, **node)
+                (candidate.avoided, in_zone_of(candidate) > 0, candidate.replicas_count, **node)
             })
             .map(|(node, _)| *node)?;
         self.nodes.get_mut(&best)?.replicas_count += 1;

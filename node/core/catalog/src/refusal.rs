@@ -228,4 +228,22 @@ pub enum CatalogRefusal {
          with --encrypted-disks if its disks are encrypted"
     )]
     MasterKeyNeeded,
+    /// The membership change would break [the zone rule](crate::placement::Zones).
+    #[error(
+        "{} would not survive the loss of zone {zone:?}, which would have too many of its voters: choose a node in \
+         another zone",
+        group_name(*.partition)
+    )]
+    ZoneMajority {
+        /// The affected partition.
+        partition: PartitionId,
+        /// The zone with too many voters.
+        zone: String,
+    },
+    /// Without the node, the cluster would have too few zones for [the zone rule](crate::placement::Zones).
+    #[error(
+        "node {0} is the last of its zone, and with two zones the cluster would not survive the loss of one: add a \
+         node in a third zone first. To go on with two zones, stop node {0} and then remove it"
+    )]
+    LastNodeOfZone(NodeId),
 }

@@ -21,7 +21,11 @@ use crate::{
 use parking_lot::Mutex;
 use stator_balancer::report::{LoadReport, LoadRequest};
 use stator_item::{NodeId, PartitionId};
-use std::sync::{Arc, OnceLock};
+use stator_replica::{Consistency, Replica, Request};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 /// A callback that measures this node's CPU and disk. It may block.
 pub type ResourceProbe = Arc<dyn Fn() -> Resources + Send + Sync>;
@@ -32,8 +36,21 @@ pub(crate) struct BalanceState {
     probe: OnceLock<ResourceProbe>,
     last_report: tokio::sync::Mutex<reporter::LastReport>,
     status: Mutex<Option<Arc<BalancerStatus>>>,
+    /// For each led partition, the number of requests from each node since the last measurement.
+    origins: Mutex<BTreeMap<PartitionId, BTreeMap<NodeId, u64>>>,
     pub sizes: Mutex<Arc<sizes::Sizes>>,
     pub streams: crate::stream_quota::State,
+}
+
+/// Counts a request from the node `origin`, if the zones are distant and a client needs the leader for it.
+pub(crate) fn count_origin(host: &Host, replica: &Replica, origin: NodeId, request: &Request) {
+    if !host.client.distance.get().is_zero()
+        && request.command.capacity_kind().is_some()
+        && (request.consistency == Consistency::Strong || request.command.is_write())
+        && replica.leadership().leads
+    {
+        *host.balance.origins.lock().entry(replica.description().id).or_default().entry(origin).or_default() += 1;
+    }
 }
 
 /// Registers the source of this node's CPU and disk measurements. A second call has no effect. A node without a probe

@@ -54,7 +54,8 @@ impl CapacityRequester {
                 return;
             }
             let request = encode(&Message::GrantCapacity { table_id, pool, shortfall });
-            let reply = client.network.call(node, Service::Catalog, request, REQUEST_TIMEOUT).await;
+            let reply =
+                client.network.call(node, Service::Catalog, request, REQUEST_TIMEOUT + client.distance.get()).await;
             if let Some(Answer::CapacityGranted(grant)) = reply.ok().and_then(|bytes| decode::<Answer>(&bytes)) {
                 self.router.host.deps.meters.receive_grant(table_id, pool, grant);
                 shortfall = CapacityGrant::remaining(shortfall, grant);

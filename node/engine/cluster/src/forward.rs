@@ -1,7 +1,7 @@
 //! Forwards commands between nodes (`Service::Forward`). A message carries the remaining time instead of a deadline,
 //! because the nodes' clocks differ.
 
-use crate::host::Host;
+use crate::{balance::count_origin, host::Host};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -161,7 +161,7 @@ impl ForwardHandler {
 }
 
 impl Handler for ForwardHandler {
-    fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (host, replies) = (self.host.clone(), self.replies.clone());
         let (free, bytes_max, overdraft) = (self.budget.clone(), self.bytes_max, self.overdraft.clone());
         let reserve = move |bytes: usize| free.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
@@ -175,7 +175,8 @@ impl Handler for ForwardHandler {
             let plan_permit = reserve(request.command.expression_bytes().min(plan_bytes_max));
             let is_over_budget = (body_permit.is_err() || plan_permit.is_err()) && !request.command.ends_transaction();
             let permit = if is_over_budget { overdraft.admit(&request.command) } else { None };
-            let outcome = match host.replica(forwarded.partition) {
+            let replica = host.replica(forwarded.partition);
+            let outcome = match replica.inspect(|replica| count_origin(&host, replica, from, &request)) {
                 Some(_) if is_over_budget && permit.is_none() => Err(Refusal::Overloaded),
                 Some(replica) if has_small_reply(&request.command) => host.submit(&replica, request).await,
                 Some(replica) if matches!(*request.command, Command::Get(_) | Command::GetDecision(_)) => {

@@ -83,11 +83,16 @@ impl Heartbeats {
         Heartbeats { client, host, metrics, settings, seen: Mutex::default(), removed: Mutex::default() }
     }
 
+    /// After a lost connection, a distant node needs further round trips before it can respond.
+    fn dead_after(&self) -> Duration {
+        self.settings.dead_after + self.client.distance.get()
+    }
+
     /// Returns the nodes that responded to a recent heartbeat, plus this node.
     pub fn alive(&self) -> BTreeSet<NodeId> {
         let now = self.client.environment.clock.elapsed();
         let seen = self.seen.lock();
-        let recent = seen.iter().filter(|(_, seen)| now.saturating_sub(seen.at) < self.settings.dead_after);
+        let recent = seen.iter().filter(|(_, seen)| now.saturating_sub(seen.at) < self.dead_after());
         recent.map(|(node, _)| *node).chain([self.client.node]).collect()
     }
 
@@ -121,12 +126,25 @@ impl Heartbeats {
                 let ask = async move { heartbeats.send_heartbeat(node).await };
                 self.client.environment.tasks.spawn("heartbeat", Box::pin(ask));
             }
+            self.update_distance();
             self.report_dead_nodes();
             self.update_cluster_time();
             let before = self.client.environment.clock.elapsed();
             self.client.environment.sleep(self.settings.heartbeat_interval).await;
             let slept = self.client.environment.clock.elapsed().saturating_sub(before);
             self.discount_pause(slept.saturating_sub(2 * self.settings.heartbeat_interval));
+        }
+    }
+
+    fn update_distance(&self) {
+        let (client, was_near) = (&self.client, self.client.distance.get().is_zero());
+        let distance = client.distance.update(&client.copy.catalog(), client.node);
+        self.host.deps.groups.set_distance(distance);
+        self.metrics.zone_distance_seconds.set(distance.as_secs_f64());
+        match (was_near, distance.is_zero()) {
+            (true, false) => tracing::info!(?distance, "another zone is distant; timeouts follow its round trip"),
+            (false, true) => tracing::info!("all zones are near again"),
+            _ => {}
         }
     }
 
@@ -178,8 +196,7 @@ impl Heartbeats {
 
     async fn send_heartbeat(&self, node: NodeId) {
         let (client, sent_at) = (&self.client, self.client.environment.clock.elapsed());
-        let reply =
-            client.network.call(node, Service::Catalog, encode(&Message::Heartbeat), self.settings.dead_after).await;
+        let reply = client.network.call(node, Service::Catalog, encode(&Message::Heartbeat), self.dead_after()).await;
         let answer = reply.ok().and_then(|bytes| decode(&bytes));
         let Some(Answer::Heartbeat { revision, wall_ms, cluster_ms, accelerator, impairments, full_streams, disk }) =
             answer
@@ -187,6 +204,7 @@ impl Heartbeats {
             return;
         };
         let at = client.environment.clock.elapsed();
+        client.distance.record(node, at.saturating_sub(sent_at));
         let clock = Some(ClockSample {
             reading: Reading { machine_ms: wall_ms, cluster_ms },
             round_trip: at.saturating_sub(sent_at),
@@ -241,7 +259,7 @@ impl Heartbeats {
         let mut dead = Vec::new();
         let mut seen = self.seen.lock();
         for (node, seen) in seen.iter_mut() {
-            if !seen.is_reported_dead && now.saturating_sub(seen.at) >= self.settings.dead_after {
+            if !seen.is_reported_dead && now.saturating_sub(seen.at) >= self.dead_after() {
                 seen.is_reported_dead = true;
                 dead.push(*node);
             }

@@ -10,9 +10,14 @@ use std::{collections::BTreeMap, time::Duration};
 /// quiescent follower check its leader, so the first one must not wait for an election.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for which a probe waits for each reply.
-pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// A search without a probe for this long has no requests left that wait for its result.
 const SEARCH_RETENTION: Duration = Duration::from_secs(1);
+
+/// Returns the timeout of a probe at this node's distance. A leader may have to ask a quorum before it replies.
+pub(crate) fn probe_timeout(distance: Duration) -> Duration {
+    PROBE_TIMEOUT + 3 * distance
+}
 
 /// `Ok` if the asked node leads. Otherwise the leader that it names, if any.
 pub(crate) type ProbeResult = Result<(), Option<NodeId>>;
@@ -35,13 +40,16 @@ impl LeaderProbes {
     pub async fn find_other_leader<Probe: Future<Output = ProbeResult>>(
         &self,
         environment: &Environment,
+        distance: Duration,
         (group, silent): (PartitionId, NodeId),
         members: impl Fn() -> Vec<NodeId>,
         probe: impl Fn(NodeId) -> Probe,
     ) -> NodeId {
         let since = environment.clock.elapsed();
+        // A write takes a round trip to the leader, and another to its followers.
+        let mut wait = PROBE_INTERVAL + 2 * distance;
         loop {
-            environment.sleep(PROBE_INTERVAL).await;
+            environment.sleep(std::mem::replace(&mut wait, PROBE_INTERVAL)).await;
             let now = environment.clock.elapsed();
             let mut asked = self.start(group, now).and_then(|turn| {
                 let others = Vec::from_iter(members().into_iter().filter(|node| *node != silent));

@@ -16,6 +16,7 @@ pub mod clone;
 mod contributors;
 mod decommission;
 pub mod disk;
+mod distance;
 mod error;
 mod forward;
 pub mod health;

@@ -26,6 +26,7 @@ pub(crate) async fn ask_all(node: &Node, nodes: BTreeSet<NodeId>, request: &Mess
 
 impl Node {
     pub(crate) async fn ask(&self, node: NodeId, request: &Message, within: Duration) -> Option<Answer> {
+        let within = within + 2 * self.client.distance.get();
         let reply = self.client.network.call(node, Service::Catalog, encode(request), within).await;
         decode(&reply.ok()?)
     }

@@ -5,17 +5,19 @@
 
 mod command_ids;
 mod direct;
+mod leader_changes;
 mod target;
 
 pub use direct::DirectRoute;
 pub(crate) use target::Target;
 
 use crate::{
+    balance::count_origin,
     catalog::CatalogClient,
     forward::{Forwarded, Forwarder},
     host::Host,
     impairments::Impairment,
-    leader_probes::{LeaderProbes, PROBE_TIMEOUT},
+    leader_probes::LeaderProbes,
     metrics::Metrics,
     partition_client::{Consistency, Deadline, PartitionClient, SubmitOptions},
     start_ts_clock::StartTsClock,
@@ -23,7 +25,6 @@ use crate::{
 use parking_lot::RwLock;
 use stator_catalog::{CapacityKind, PartitionDescription, TableDescription, TableStatus, global_table::served_table};
 use stator_commands::{Ask, Command, CommandId, GetLatestStartTs, Refusal, RefusalKind, Reply, transactions::Verdict};
-use stator_consensus::{Activity, Leadership};
 use stator_environment::{Backoff, BoxFuture};
 use stator_item::{KeyPosition, NodeId, PartitionId, TableId, Timestamp};
 use stator_mutants::Mutant;
@@ -36,8 +37,6 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a `CheckCapacity` command. It is short because the client's request may not need the checked partition at
 /// all.
 const CHECK_CAPACITY_TIMEOUT: Duration = Duration::from_millis(250);
-/// Time without a reply from the leader of a quiescent group after which the local replica checks that leader.
-const CHECK_LEADER_AFTER: Duration = Duration::from_millis(50);
 
 pub(crate) struct Router {
     pub host: Arc<Host>,
@@ -102,7 +101,7 @@ impl Router {
 
     /// Refreshes this node's copy of the catalog with a short timeout, for callers that can accept a stale copy.
     pub async fn try_refresh(&self, deadline: Deadline) {
-        let deadline = deadline.min(Deadline(self.elapsed() + REFRESH_TIMEOUT));
+        let deadline = deadline.min(Deadline(self.elapsed() + REFRESH_TIMEOUT + 2 * self.client.distance.get()));
         if let Err(error) = self.client.refresh(deadline).await {
             tracing::debug!(%error, "could not refresh the catalog; using the local copy");
         }
@@ -118,7 +117,9 @@ impl Router {
         deadline: Deadline,
     ) -> Attempts {
         let deadline = match command {
-            Command::CheckCapacity(_) => deadline.min(Deadline(self.elapsed() + CHECK_CAPACITY_TIMEOUT)),
+            Command::CheckCapacity(_) => {
+                deadline.min(Deadline(self.elapsed() + CHECK_CAPACITY_TIMEOUT + 2 * self.client.distance.get()))
+            }
             _ => deadline,
         };
         Attempts {
@@ -313,7 +314,7 @@ impl Router {
         if total_left.is_zero() {
             return Err(Refusal::DeadlinePassed);
         }
-        let left = total_left.min(self.host.settings.attempt_timeout);
+        let left = total_left.min(self.host.settings.attempt_timeout + 3 * self.client.distance.get());
         let request = Request {
             id: if stator_mutants::is(Mutant::NewIdForEachAttempt) { self.command_ids.issue() } else { attempts.id },
             start_ts: attempts.start_ts,
@@ -328,7 +329,10 @@ impl Router {
         };
         if node == self.host.node {
             return match self.host.replica(partition.id) {
-                Some(replica) => self.host.submit(&replica, request).await,
+                Some(replica) => {
+                    count_origin(&self.host, &replica, node, &request);
+                    self.host.submit(&replica, request).await
+                }
                 None => Err(Refusal::Unavailable("the partition's replica on this node is not open yet".to_owned())),
             };
         }
@@ -348,42 +352,6 @@ impl Router {
                 Err(Refusal::Unavailable("the partition's leader changed during the attempt".to_owned()))
             }
         }
-    }
-
-    /// Returns once another node than `silent` leads. A node without a replica learns nothing from the election.
-    async fn probe_for_leader(&self, partition: &PartitionDescription, silent: NodeId, request: &Request) {
-        let (command, consistency) = (Arc::new(GetLatestStartTs.into()), Consistency::Strong);
-        let read = &Forwarded { partition: partition.id, request: Request { command, consistency, ..*request } };
-        let probe = |node| async move {
-            match self.forwarder.forward(node, read, PROBE_TIMEOUT, PROBE_TIMEOUT).await {
-                Ok(_) => Ok(()),
-                Err(Refusal::NotLeader { leader }) => Err(leader),
-                Err(_) => Err(None),
-            }
-        };
-        let members = || partition.members.iter().map(|member| member.node).collect();
-        let leader = self.probes.find_other_leader(&self.client.environment, (partition.id, silent), members, probe);
-        self.set_cached_leader(partition.id, Some(leader.await));
-    }
-
-    /// Waits until the local replica, if there is one, learns of a new leader other than `node`, and returns it. The
-    /// caller can then abandon its attempt on `node`, which may be isolated and never respond.
-    async fn wait_for_other_leader(&self, partition: PartitionId, node: Option<NodeId>) -> NodeId {
-        let own = self.host.replica(partition).filter(|_| !stator_mutants::is(Mutant::WaitForFormerLeader));
-        if let Some(own) = own {
-            let mut leadership = own.group().leadership();
-            let before = leadership.borrow_and_update().leader;
-            // A quiescent follower has no timer that would notice a silent leader.
-            if node.is_some() && own.group().activity() == Activity::Quiescent {
-                Box::pin(self.client.environment.sleep(CHECK_LEADER_AFTER)).await;
-                own.group().search_for_leader();
-            }
-            let is_new = |now: &Leadership| now.leader != before && now.leader.is_some_and(|(_, at)| Some(at) != node);
-            if let Ok(Some((_, leader))) = leadership.wait_for(is_new).await.map(|now| now.leader) {
-                return leader;
-            }
-        }
-        std::future::pending().await
     }
 
     fn learn_leader(&self, attempts: &Attempts, partition: PartitionId, node: NodeId) {

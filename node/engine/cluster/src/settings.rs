@@ -13,9 +13,10 @@ pub struct Settings {
     /// Interval between heartbeats to each other node.
     pub heartbeat_interval: Duration,
     /// A node that has not responded for this long is considered dead, and the Raft groups that it leads elect new
-    /// leaders.
+    /// leaders. The round trip to the farthest zone is added.
     pub dead_after: Duration,
-    /// Timeout of one attempt of a command. The next attempt may go to another replica.
+    /// Timeout of one attempt of a command. The next attempt may go to another replica. Three round trips to the
+    /// farthest zone are added.
     pub attempt_timeout: Duration,
     /// Initial backoff delay between attempts of a command. It doubles with each retry.
     pub retry_delay_min: Duration,

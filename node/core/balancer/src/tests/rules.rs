@@ -1,6 +1,7 @@
 //! Tests of the optional rules, each on a view that makes it apply.
 
 mod streams;
+mod zones;
 
 use super::*;
 use crate::{
@@ -117,9 +118,9 @@ fn repairs_start_with_the_fewest_live_replicas_and_a_node_receives_two_large_sna
 }
 
 #[test]
-fn repair_prefers_a_shared_zone_to_a_full_disk() {
-    for (used_percent, expected) in [(80, 3), (90, 4)] {
-        let cluster = given("abcb", "12").with_disks(&[10, 10, used_percent, 10]);
+fn repair_prefers_a_shared_zone_to_a_full_disk_unless_there_are_three_zones() {
+    for (zones, used_percent, expected) in [("aaba", 80, 3), ("aaba", 90, 4), ("abcb", 90, 3)] {
+        let cluster = given(zones, "12").with_disks(&[10, 10, used_percent, 10]);
         let [Move::Members(proposal)] = &moves(&cluster.catalog, &cluster.view)[..] else {
             panic!("expected a repair")
         };

@@ -43,8 +43,8 @@ fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas(
     }
     assert!(held.values().all(|count| (2..=3).contains(count)), "{held:?}");
 
-    // Nodes in the `avoid` list are chosen last. Spreading replicas over zones matters more than choosing the node with
-    // the fewest replicas.
+    // Nodes in the `avoid` list are chosen last. Spreading replicas over zones matters more than that, and than
+    // choosing the node with the fewest replicas.
     let mut catalog = cluster(3);
     done(&mut catalog, Change::AddNode { node: NodeInfo { zone: "zone-2".into(), ..node(4, 1) }, token: None });
     let table = |name: &str, avoid: Vec<u64>| Change::CreateTable {
@@ -58,7 +58,8 @@ fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas(
     done(&mut catalog, table("c", vec![3]));
     assert_eq!(format_members(&catalog, 1), "1v 2v 3v");
     assert_eq!(format_members(&catalog, 2), "1v 3v 4v");
-    assert_eq!(format_members(&catalog, 3), "1v 2v 4v");
+    done(&mut catalog, table("d", vec![4]));
+    assert_eq!([3, 4].map(|partition| format_members(&catalog, partition)), ["1v 2v 3v", "1v 2v 3v"]);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use crate::{
     Catalog, CatalogRefusal, Member, MembershipPlan, MembershipProposal, NodeState, Outcome, PartitionDescription,
-    Resizes, Role, placement::target,
+    Resizes, Role,
+    placement::{Zones, target},
 };
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use stator_mutants::Mutant;
@@ -31,6 +32,7 @@ pub(super) fn plan_members(catalog: &mut Catalog, proposal: &MembershipProposal)
     if !is_valid_proposal(catalog, partition, proposal) || crate::loading::is_building(catalog, id) {
         return Err(CatalogRefusal::BadPlan(id));
     }
+    Zones::of(catalog).check(partition, proposal)?;
     let mut members = proposal.keep.clone();
     for (node, role) in &proposal.add {
         catalog.last_ids.replica.0 += 1;

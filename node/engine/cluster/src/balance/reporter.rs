@@ -46,14 +46,17 @@ async fn build(host: &Host, request: LoadRequest) -> LoadReport {
     let mut led = led_partitions(&host.client, host);
     led.sort_unstable();
     let mut updates = Vec::new();
+    let mut origins = if request.measure { std::mem::take(&mut *state.origins.lock()) } else { BTreeMap::new() };
+    let is_distant = !host.client.distance.get().is_zero();
     for partition in &led {
         if !request.measure && last.led.contains_key(partition) {
             continue;
         }
-        let measured = match host.replica(*partition) {
+        let mut measured = match host.replica(*partition) {
             Some(replica) => measure(host, &replica, last.led.get(partition), request.split_bytes).await,
             None => Led { load: PartitionLoad::default(), counted_at: Duration::ZERO },
         };
+        measured.load.origins = is_distant.then(|| origins.remove(partition).unwrap_or_default());
         updates.push((*partition, measured));
     }
 
@@ -109,7 +112,8 @@ async fn measure(host: &Host, replica: &Replica, before: Option<&Led>, split_byt
     });
     let load_cut = cuts.by_load(&samples);
     let bytes = item_bytes + log.bytes;
-    Led { load: PartitionLoad { bytes, log, rates, is_throttled, size_cut, load_cut, dominant_key }, counted_at: now }
+    let load = PartitionLoad { bytes, log, rates, is_throttled, size_cut, load_cut, dominant_key, origins: None };
+    Led { load, counted_at: now }
 }
 
 /// Finds the cut that halves the partition's items and local index entries. The size estimates may read the disk.

@@ -7,8 +7,9 @@ use super::{
     state_machine::CatalogStateMachine,
 };
 use crate::{
+    distance::Distance,
     error::ChangeError,
-    leader_probes::{LeaderProbes, PROBE_TIMEOUT},
+    leader_probes::{LeaderProbes, probe_timeout},
     partition_client::Deadline,
 };
 use parking_lot::RwLock;
@@ -39,13 +40,14 @@ pub(crate) struct CatalogClient {
     pub replica: RwLock<Option<CatalogReplica>>,
     /// Nodes to contact while this node has no copy of the catalog.
     pub contacts: Vec<NodeId>,
+    pub distance: Distance,
     probes: LeaderProbes,
 }
 
 impl CatalogClient {
     pub fn new(node: NodeId, environment: Environment, network: Arc<dyn Network>, contacts: Vec<NodeId>) -> Self {
         let (copy, replica, probes) = (CatalogCopy::new(), RwLock::new(None), LeaderProbes::default());
-        CatalogClient { node, environment, network, copy, replica, contacts, probes }
+        CatalogClient { node, environment, network, copy, replica, contacts, distance: Distance::default(), probes }
     }
 
     pub fn replica(&self) -> Option<CatalogReplica> {
@@ -102,7 +104,7 @@ impl CatalogClient {
                 return Ok(None);
             };
             tried.push(node);
-            let within = self.left(deadline)?.min(ATTEMPT_TIMEOUT);
+            let within = self.left(deadline)?.min(ATTEMPT_TIMEOUT + 2 * self.distance.get());
             let answer = tokio::select! {
                 biased;
                 answer = self.ask(node, message, within) => answer,
@@ -126,14 +128,16 @@ impl CatalogClient {
 
     async fn find_other_leader(&self, silent: NodeId) -> NodeId {
         let probe = |node| async move {
-            match self.ask(node, &Message::Revision, PROBE_TIMEOUT).await {
+            match self.ask(node, &Message::Revision, probe_timeout(self.distance.get())).await {
                 Some(Answer::Revision(_)) => Ok(()),
                 Some(Answer::NotLeader { leader }) => Err(leader),
                 _ => Err(None),
             }
         };
         let members = || self.candidates();
-        self.probes.find_other_leader(&self.environment, (PartitionId::CATALOG, silent), members, probe).await
+        self.probes
+            .find_other_leader(&self.environment, self.distance.get(), (PartitionId::CATALOG, silent), members, probe)
+            .await
     }
 
     fn likely_leader(&self) -> Option<NodeId> {

@@ -71,7 +71,7 @@ impl Poller {
         };
         let overdue = async {
             self.client.copy.wait_for_report_after(base.revision()).await;
-            self.client.environment.sleep(OVERDUE_AFTER).await;
+            self.client.environment.sleep(OVERDUE_AFTER + self.client.distance.get()).await;
         };
         let answer = tokio::select! {
             biased;

@@ -33,6 +33,8 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::LastNode(_)
             | CatalogRefusal::OnlyVoter { .. }
             | CatalogRefusal::NoMajorityLeft { .. }
+            | CatalogRefusal::ZoneMajority { .. }
+            | CatalogRefusal::LastNodeOfZone(_)
             | CatalogRefusal::NodesMax { .. }
             | CatalogRefusal::NoSuchPartition(_)
             | CatalogRefusal::StaleEpoch { .. }
