@@ -1,11 +1,15 @@
 //! A cluster of simulated nodes, which run Stator's production code on a simulated network and simulated disks.
 
+mod identity;
 pub mod rebuild;
+pub mod shared;
+mod start;
+
+pub(crate) use start::gateway_of;
 
 use crate::{
     clock::SimulatedClock,
     disk::{CrashKind, Disk},
-    functions::Functions,
     links::RegionLinks,
     network::{NetworkConditions, SimulatedNetwork},
     regions::region_site,
@@ -13,23 +17,17 @@ use crate::{
     tasks::Incarnation,
     world::World,
 };
+use identity::identity;
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
-use stator_assembly::{
-    AllSettings, JobBackends, Workflows,
-    gateway::{Backends, build},
-};
-use stator_backup_service::Archive;
-use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
-use stator_cluster::{Node, NodeDeps, PartitionClient};
-use stator_dax_service::{Accelerator, RequestSource};
+use shared::{Host, SharedDisks};
+use stator_assembly::AllSettings;
+use stator_catalog::{Catalog, Change, FIRST_NODE, NodeState, Outcome};
+use stator_cluster::{Node, NodeDeps};
 use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::{DiskError, Environment};
-use stator_format::CLUSTER_FORMAT;
-use stator_gateway::{Authentication, GatewayDeps, Probes};
-use stator_global_tables_service::Links;
+use stator_global_tables_service::{Links, strong::StrongTables};
 use stator_item::{NodeId, RegionId};
-use stator_step_functions_model::expressions::jsonata::InProcess;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -46,6 +44,7 @@ pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A simulated machine, with the state that survives process restarts.
 struct Machine {
     disk: Disk,
+    shared: Arc<SharedDisks>,
     clock: Arc<SimulatedClock>,
     directory: u128,
     starts: u64,
@@ -64,6 +63,7 @@ struct Process {
 #[derive(Clone)]
 struct RunningNode {
     node: Arc<Node>,
+    links: Arc<Links>,
     gateway: DynamoDbEndpoint,
     job_metrics: Arc<Registry>,
 }
@@ -141,6 +141,7 @@ impl Cluster {
         let directory = u128::from(self.world.with_rng(crate::world::Rng::next_u64));
         let machine = Machine {
             disk: Disk::new(self.world.clone(), self.flush_max),
+            shared: Arc::default(),
             clock: Arc::new(SimulatedClock::new(self.world.now(), rate)),
             directory,
             starts: 0,
@@ -163,7 +164,7 @@ impl Cluster {
         if self.is_admitting.swap(true, Ordering::Relaxed) {
             return Err("an earlier node's join was interrupted".to_owned());
         }
-        let start = node_start(directory, 0);
+        let start = self.node_start(NodeId(node.catalog().nodes().len() as u64 + 1), directory, 0);
         let change = Change::AddNode { node: start, token: None };
         match node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())? {
             Outcome::Node(id) => {
@@ -181,6 +182,11 @@ impl Cluster {
     /// Returns the node, if its process is running and has finished starting.
     pub fn node(&self, id: NodeId) -> Option<Arc<Node>> {
         self.started(id).map(|started| started.node)
+    }
+
+    /// Returns the node's share in strongly consistent global tables, if it is running and has finished starting.
+    pub fn strong_tables(&self, id: NodeId) -> Option<Arc<StrongTables>> {
+        self.started(id)?.links.strong_tables().cloned()
     }
 
     /// Returns the node's request gateway, if its process is running and has finished starting.
@@ -231,7 +237,7 @@ impl Cluster {
         self.stop_on_failure(id, life.clone(), failure.subscribe());
         let deps = NodeDeps {
             node: id,
-            start: node_start(machine.directory, machine.starts),
+            start: self.node_start(id, machine.directory, machine.starts),
             bootstrap_identity: bootstrap_identity.filter(|_| machine.starts == 1),
             contacts: others,
             environment: environment.clone(),
@@ -244,6 +250,8 @@ impl Cluster {
             consensus_settings: self.settings.consensus.clone(),
             failure: failure.clone(),
         };
+        let (disks, local) = (machine.shared.clone(), (Arc::downgrade(&self.network), id));
+        let host = Host { disks, world: self.world.clone(), life: life.clone(), site: self.site.clone(), local };
         let process = Process { life, environment: environment.clone(), node: Arc::default() };
         machine.process = Some(process.clone());
         let (sender, receiver) = oneshot::channel();
@@ -251,7 +259,7 @@ impl Cluster {
         environment.tasks.spawn(
             "node",
             Box::pin(async move {
-                let result = start(deps, &settings, &stores, world.clone())
+                let result = start::start(deps, &settings, &stores, host)
                     .await
                     .map(|started| *process.node.lock() = Some(started));
                 world.trace_event(|| format!("node {id} has started: {result:?}"));
@@ -283,6 +291,7 @@ impl Cluster {
         self.site.links.disconnect(self.site.region_id(), id);
         machine.process = None;
         machine.disk.crash(loss);
+        machine.shared.crash(loss);
     }
 
     /// Kills the process when it reports a fatal failure, such as a disk error. The real binary exits then too.
@@ -308,7 +317,12 @@ impl Cluster {
         if let Some(node) = self.node(id) {
             let life = self.world.incarnation(id);
             // If the shutdown hangs, the process is killed, as an operator would do.
-            let _ = tokio::time::timeout(Duration::from_secs(5), node.close()).await;
+            let tables = self.strong_tables(id);
+            let close = async {
+                futures::future::OptionFuture::from(tables.as_ref().map(|tables| tables.close())).await;
+                node.close().await;
+            };
+            let _ = tokio::time::timeout(Duration::from_secs(5), close).await;
             if self.world.incarnation(id).is_some_and(|now| life.is_some_and(|then| Arc::ptr_eq(&now, &then))) {
                 self.kill(id);
             }
@@ -417,6 +431,11 @@ impl Cluster {
         }
     }
 
+    /// Deletes a node's data of all shared clusters. The node must be down.
+    pub fn remove_shared_data(&self, id: NodeId) {
+        self.machines.lock().get(&id).inspect(|machine| machine.shared.wipe());
+    }
+
     /// Returns the row store on a node's disk.
     pub fn rows(&self, id: NodeId) -> Option<Arc<dyn stator_environment::Rows>> {
         Some(self.machines.lock().get(&id)?.disk.rows.clone())
@@ -430,72 +449,4 @@ async fn destroy_removed_nodes(cluster: Weak<Cluster>) {
         catalog.nodes().filter(|node| node.state == NodeState::Removed).for_each(|node| cluster.destroy(node.id));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-}
-
-/// Starts a node with its background jobs, cache and gateway.
-async fn start(
-    deps: NodeDeps,
-    settings: &AllSettings,
-    stores: &Arc<Stores>,
-    world: Arc<World>,
-) -> Result<RunningNode, String> {
-    let (id, network) = (deps.node, deps.network.clone());
-    stator_assembly::register_catalog_sections();
-    let node = Node::start(deps, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
-    Links::start(&node, network.clone(), &mut Registry::default());
-    let archive = stores.open(id, &node);
-    let functions = Arc::new(Functions::new(world, &node, archive.buckets.clone()));
-    let mut job_metrics = Registry::default();
-    let backends = JobBackends {
-        network: network.clone(),
-        invoker: functions.clone(),
-        log: functions,
-        jsonata: Arc::new(InProcess),
-        archive: archive.clone(),
-        acme: None,
-        faults: None,
-        is_simulated: true,
-    };
-    let workflows = stator_assembly::start(&node, settings, backends, &mut job_metrics);
-    stator_dax_service::serve_cache_watches(&node, &*network);
-    let accelerator =
-        Accelerator::start(&node, &network, stator_dax_service::Settings::default(), &mut Registry::default());
-    let gateway = gateway_of(&node, accelerator.partition_client(RequestSource::Http), Some((archive, workflows)));
-    Ok(RunningNode { node, gateway, job_metrics: Arc::new(job_metrics) })
-}
-
-/// Creates a node's API gateway, which sends its reads and writes to the partitions through the given client.
-pub(crate) fn gateway_of(
-    node: &Arc<Node>,
-    client: Arc<dyn PartitionClient>,
-    job_backends: Option<(Arc<Archive>, Workflows)>,
-) -> DynamoDbEndpoint {
-    let (archive, workflows) = job_backends.unzip();
-    let settings = stator_gateway::Settings {
-        authentication: Authentication::Anyone,
-        request_timeout: NODE_TIMEOUT,
-        ..stator_gateway::Settings::default()
-    };
-    let (environment, probes) = (node.environment().clone(), Probes::new(Arc::new(|| Ok(())), Registry::default()));
-    let deps = GatewayDeps { environment, tables: node.clone(), probes, settings, audit: None };
-    let backends = Backends {
-        statement_partition_client: node.partition_client(),
-        archive,
-        workflows,
-        ..Backends::new(client, node.accelerators.clone())
-    };
-    build(deps, backends, |services| services)
-}
-
-fn identity(site: &Site) -> ClusterIdentity {
-    ClusterIdentity {
-        cluster_id: site.cluster_id,
-        region: site.region.to_owned(),
-        account_id: "000000000000".to_owned(),
-        authority: Secret(bytes::Bytes::from_static(b"a certificate")),
-    }
-}
-
-fn node_start(directory: u128, start_counter: u64) -> NodeInfo {
-    NodeInfo { directory, start_counter, format: CLUSTER_FORMAT, ..NodeInfo::default() }
 }

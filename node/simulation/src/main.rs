@@ -60,6 +60,9 @@ struct Arguments {
     /// Number of nodes in each cluster [default: chosen by the seed, usually 3].
     #[arg(long)]
     nodes: Option<usize>,
+    /// Put the nodes in three zones that are this many milliseconds apart by round trip [default: chosen by the seed].
+    #[arg(long, value_name = "MS")]
+    zones: Option<u64>,
     /// Workloads to run [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_parser = workload_names())]
     workloads: Vec<String>,
@@ -103,6 +106,7 @@ fn main() -> ExitCode {
     let settings = RunSettings {
         fault_duration: Duration::from_secs(arguments.seconds),
         nodes_count: arguments.nodes,
+        zone_round_trip: arguments.zones.map(Duration::from_millis),
         workloads: workloads_named(&arguments.workloads),
         kinds: arguments.kinds.clone(),
         only_faults: arguments.faults.clone(),
@@ -283,7 +287,7 @@ fn write(file: &Path, text: &str) {
 /// Returns the names of all available workloads.
 fn all_workloads() -> impl Iterator<Item = &'static str> {
     use stator_simulation::{cross_feature, events, workflows};
-    stator_workloads::NAMES.into_iter().chain([cross_feature::NAME, events::NAME, workflows::NAME])
+    stator_workloads::NAMES.into_iter().chain([cross_feature::NAME, events::NAME, workflows::NAME, strong::NAME])
 }
 
 /// Returns the parser for the values of `--workloads`.

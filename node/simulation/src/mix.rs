@@ -17,6 +17,8 @@ pub struct Mix {
     pub nodes_count: usize,
     /// The rate of each node's clock, where 1.0 is real time.
     pub clock_rates: Vec<f64>,
+    /// The round trip between the three zones of the main cluster. `None` if it has no zones.
+    pub zone_round_trip: Option<Duration>,
     pub faults: Vec<PlannedFault>,
     pub cluster: AllSettings,
     /// Maximum time that rows stay unflushed.

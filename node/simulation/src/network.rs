@@ -16,6 +16,9 @@ use tokio::sync::oneshot;
 /// Time without a ping response after which the real transport closes a connection and fails all calls on it.
 const PING_TIMEOUT: Duration = Duration::from_millis(2_500);
 
+/// The zones of a cluster that has any. The nodes take turns in the order of their ids.
+const ZONES: [&str; 3] = ["a", "b", "c"];
+
 /// The latency, loss and duplication rates of the simulated network.
 #[derive(Clone, Debug)]
 pub struct NetworkConditions {
@@ -65,6 +68,9 @@ pub type RequestObserver = Arc<dyn Fn(NodeId, NodeId, Service, RequestPhase) + S
 /// A callback that returns the delay for log entries that are sent to a replica.
 pub type AppendDelay = Arc<dyn Fn(ReplicaId) -> Option<Duration> + Send + Sync>;
 
+/// A callback that returns the additional delay of a message from one node to another, or `None` if it is dropped.
+pub type Routes = Arc<dyn Fn(NodeId, NodeId) -> Option<Duration> + Send + Sync>;
+
 /// A request's sender, service and body.
 type Request = (NodeId, Service, Bytes);
 
@@ -72,6 +78,8 @@ type Request = (NodeId, Service, Bytes);
 pub struct SimulatedNetwork {
     world: Arc<World>,
     conditions: Mutex<NetworkConditions>,
+    /// The time that a round trip between two zones takes longer. `None` if the nodes have no zones.
+    zone_round_trip: Mutex<Option<Duration>>,
     /// One-way network partitions: messages from the first node do not reach the second.
     cuts: Mutex<BTreeSet<(NodeId, NodeId)>>,
     endpoints: Mutex<BTreeMap<NodeId, Endpoint>>,
@@ -80,6 +88,7 @@ pub struct SimulatedNetwork {
     dropped: Mutex<u64>,
     observer: Mutex<Option<RequestObserver>>,
     append_delay: Mutex<Option<AppendDelay>>,
+    routes: Mutex<Option<Routes>>,
 }
 
 impl SimulatedNetwork {
@@ -87,12 +96,14 @@ impl SimulatedNetwork {
         Arc::new(SimulatedNetwork {
             world,
             conditions: Mutex::new(conditions),
+            zone_round_trip: Mutex::default(),
             cuts: Mutex::new(BTreeSet::new()),
             endpoints: Mutex::new(BTreeMap::new()),
             late: Mutex::default(),
             dropped: Mutex::new(0),
             observer: Mutex::default(),
             append_delay: Mutex::default(),
+            routes: Mutex::default(),
         })
     }
 
@@ -107,6 +118,29 @@ impl SimulatedNetwork {
         self.endpoints.lock().remove(&node);
         // Discard the requests held back for this node, because its connections end with its process.
         self.late.lock().remove(&node);
+    }
+
+    /// Puts the nodes in three zones that are `round_trip` apart. The first call must precede the start of any node.
+    pub fn set_zones(&self, round_trip: Duration) {
+        *self.zone_round_trip.lock() = Some(round_trip);
+    }
+
+    /// Returns the node's zone, which is empty unless [`set_zones`](Self::set_zones) was called.
+    pub fn zone_of(&self, node: NodeId) -> &'static str {
+        self.zone_round_trip.lock().map_or("", |_| ZONES[(node.0 as usize + ZONES.len() - 1) % ZONES.len()])
+    }
+
+    /// Makes this network depend on the cuts and distances of others.
+    pub fn set_routes(&self, routes: Routes) {
+        *self.routes.lock() = Some(routes);
+    }
+
+    fn route(&self, from: NodeId, to: NodeId) -> Option<Duration> {
+        self.routes.lock().as_ref().map_or(Some(Duration::ZERO), |routes| routes(from, to))
+    }
+
+    pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.cuts.lock().contains(&(from, to))
     }
 
     pub fn cut(&self, from: NodeId, to: NodeId) {
@@ -166,8 +200,10 @@ impl SimulatedNetwork {
             let factor = if conditions.has_stragglers && rng.chance(10) { 20 } else { 1 };
             (delay * factor, rng.chance(conditions.loss_per_mille))
         });
-        tokio::time::sleep(delay).await;
-        let arrives = !is_lost && !self.cuts.lock().contains(&(from, to));
+        let is_far = self.zone_of(from) != self.zone_of(to);
+        let distance = self.zone_round_trip.lock().filter(|_| is_far).unwrap_or_default() / 2;
+        tokio::time::sleep(delay + distance + self.route(from, to).unwrap_or_default()).await;
+        let arrives = !is_lost && !self.is_cut(from, to) && self.route(from, to).is_some();
         if !arrives {
             *self.dropped.lock() += 1;
         }

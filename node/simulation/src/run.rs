@@ -13,7 +13,7 @@ use crate::{
     limits::{limit_throughput, remove_limit},
     mix::Mix,
     network::{NetworkConditions, SimulatedNetwork},
-    regions::remote_region::RemoteRegion,
+    regions::{remote_region::RemoteRegion, strong::{self, StrongTable}},
     replicas::{compare, differences, dump_state, integrity_errors},
     resize::{await_resizes, force_resizes},
     round_trip::round_trip,
@@ -27,7 +27,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use stator_assembly::AllSettings;
 use stator_catalog::{Acceleration, AcceleratorChange, Change, ConsistencyLevel};
-use stator_workloads::{Counts, History, Session, Workload, check_history, create_tables};
+use stator_workloads::{ClientContext, Counts, History, Session, Workload, check_history, create_tables};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -48,6 +48,8 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 pub struct RunSettings {
     /// Number of nodes. `None` lets the seed choose.
     pub nodes_count: Option<usize>,
+    /// Puts the nodes in three zones with this round trip. Otherwise only some seeds have zones.
+    pub zone_round_trip: Option<Duration>,
     /// The workloads to run. If empty, the seed chooses them.
     pub workloads: Vec<&'static str>,
     /// Whether to serve reads of all tables from the cache. Otherwise only some seeds do that.
@@ -68,6 +70,7 @@ impl Default for RunSettings {
     fn default() -> RunSettings {
         RunSettings {
             nodes_count: None,
+            zone_round_trip: None,
             workloads: Vec::new(),
             is_accelerated: false,
             fault_duration: Duration::from_secs(30),
@@ -120,10 +123,10 @@ const LAST_READER: u64 = SESSIONS_MAX - 1;
 const REMOTE_WRITER: u64 = SESSIONS_MAX - 2;
 
 /// A workload with the history of its clients' operations.
-struct WorkloadRun {
-    workload: Box<dyn Workload>,
-    history: Arc<History>,
-    context: Arc<RunClientContext>,
+pub(crate) struct WorkloadRun {
+    pub workload: Box<dyn Workload>,
+    pub history: Arc<History>,
+    pub context: Arc<dyn ClientContext>,
 }
 
 async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
@@ -140,6 +143,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
         .map(|workload| Arc::new(WorkloadRun { workload, history: Arc::default(), context: context.clone() }))
         .collect();
     let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
+    mix.zone_round_trip.inspect(|round_trip| network.set_zones(*round_trip));
     let cluster = Cluster::with_flushes(world.clone(), network, mix.main_cluster(), mix.flush_max);
     let failures = Arc::<Mutex<_>>::default();
     if let Some(setup) = &mix.archive {
@@ -148,6 +152,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
         tokio::spawn(record_failures(cluster.clone(), mix.is_time_steady(), failures.clone()));
     }
     let mut remote = None;
+    let strong = mix.has(strong::NAME).then(|| StrongTable::beside(&cluster, &mix.cluster, context.clone()));
     let cross = mix.has(cross_feature::NAME).then(|| CrossFeature::new(&cluster, &mix, context));
     let events = mix.has(events::NAME).then(|| Events::new(&cluster, &mix));
     let orders = mix.has(workflows::NAME).then(|| Workflows::new(&cluster, &mix));
@@ -159,7 +164,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
             remote = Some(RemoteRegion::start(&cluster, table, mix.cluster.clone()).await?);
         }
         let faults = run_clients(&cluster, &mix, &workloads, remote.as_ref()).boxed_local();
-        side_workloads::run_during(faults, events.as_ref(), orders.as_ref(), cross.as_ref()).await?;
+        side_workloads::run_during(faults, events.as_ref(), orders.as_ref(), (cross.as_ref(), strong.as_ref())).await?;
         final_checks(&cluster, &mix, &workloads, remote.as_ref()).await
     };
     let result = result.await;
@@ -167,6 +172,8 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
     violations.extend(world.panics());
     violations.extend(remote.iter().flat_map(RemoteRegion::shut_down));
     violations.extend(cross.iter().flat_map(CrossFeature::shut_down));
+    violations.extend(strong.iter().flat_map(StrongTable::shut_down));
+    let workloads: Vec<_> = workloads.iter().chain(strong.iter().map(|strong| &strong.run)).collect();
     let (mut counts, mut stats) = (Counts::default(), BTreeMap::new());
     let others = cross.iter().map(CrossFeature::counts).chain(events.iter().map(|events| events.counts()));
     let others = others.chain(orders.iter().map(|orders| orders.counts()));
@@ -186,7 +193,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
 }
 
 /// Checks a workload's history, and adds the resulting violations and measurements to those of the run.
-fn check_workload(running: &WorkloadRun, violations: &mut Vec<String>, stats: &mut BTreeMap<String, f64>) {
+pub(crate) fn check_workload(running: &WorkloadRun, violations: &mut Vec<String>, stats: &mut BTreeMap<String, f64>) {
     let name = running.workload.name();
     let events = running.history.events();
     let checked = check_history(&*running.workload, &events);

@@ -38,6 +38,7 @@ mod transaction_retries;
 mod transactions;
 mod triggers;
 mod vectors;
+mod zones;
 
 pub use list::*;
 

@@ -1,6 +1,6 @@
 //! Swarm testing: derives the workloads, faults and settings of a run from its seed.
 
-use crate::{
+use crate::{regions::strong, 
     balancer, cross_feature, events,
     faults::{Fault, Kind, plan, with_kind},
     mix::Mix,
@@ -45,6 +45,15 @@ impl Mix {
         self
     }
 
+    /// Puts the nodes of an eighth of the mixed seeds in distant zones.
+    fn with_zones(mut self, seed: u64, settings: &RunSettings) -> Mix {
+        let rng = &mut Rng::new(seed ^ 0xd157_a9ce_d157_a9ce);
+        if rng.chance(125) && settings.forces_resizes && settings.workloads.is_empty() {
+            self.zone_round_trip.get_or_insert(rng.between(Duration::from_millis(10), Duration::from_millis(100)));
+        }
+        self
+    }
+
     /// Adds damaged files, write stalls and small disks, each to an eighth of the mixed seeds.
     fn with_disk_faults(mut self, seed: u64, settings: &RunSettings) -> Mix {
         let rng = &mut Rng::new(seed ^ 0xd15c_fa17_d15c_fa17);
@@ -79,6 +88,16 @@ impl Mix {
             self.cluster.cluster.time_to_live_at_any_time = true;
             self.cluster.global_tables.region_batch_bytes = 1 << (7 + rng.below(8));
         }
+        self
+    }
+
+    /// Adds a strongly consistent global table to an eighth of the mixed seeds that have no other regions yet.
+    fn with_strong_table(mut self, seed: u64, settings: &RunSettings) -> Mix {
+        let is_chosen = Rng::new(seed ^ 0x5720_96ab_5720_96ab).chance(125);
+        if is_chosen && settings.workloads.is_empty() && !self.has(cross_feature::NAME) {
+            self.workloads.push(strong::NAME);
+        }
+        self.has_remote_region &= !self.has(strong::NAME);
         self
     }
 
@@ -196,6 +215,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         clients_each: 2 + rng.below(4),
         nodes_count,
         clock_rates: (0..nodes_count).map(|_| rate(rng)).collect(),
+        zone_round_trip: settings.zone_round_trip,
         faults: plan(rng, settings.fault_duration, &settings.kinds),
         cluster: vary(rng, &settings.cluster),
         flush_max: if rng.chance(300) { Duration::from_secs(60) } else { Duration::from_secs(5) },
@@ -207,13 +227,14 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         limit: None,
         archive: None,
     }
-    .with_cross_feature(seed, settings)
+    .with_cross_feature(seed, settings).with_strong_table(seed, settings)
     .with_events(seed, settings)
     .with_bank_clock_limit()
     .with_limit(&mut later_rng)
     .with_archive(seed, settings)
     .with_balancer(seed, settings)
     .with_disk_faults(seed, settings)
+    .with_zones(seed, settings)
 }
 
 /// Randomizes the node settings. Tiny Raft logs force snapshots, short idle timeouts make Raft groups quiesce, tiny

@@ -1,6 +1,6 @@
 //! Rebuilds a node whose data is damaged, as `stator start` does.
 
-use super::{Cluster, node_start};
+use super::Cluster;
 use crate::disk::Disk;
 use stator_cluster::disk::rebuild::{record, request};
 use stator_item::NodeId;
@@ -15,7 +15,7 @@ pub async fn discard_data(cluster: &Arc<Cluster>, id: NodeId) -> Result<(), Stri
         let mut machines = cluster.machines.lock();
         let machine = machines.get_mut(&id).ok_or("there is no such machine")?;
         machine.starts += 1;
-        (node_start(machine.directory, machine.starts), machine.clock.clone())
+        (cluster.node_start(id, machine.directory, machine.starts), machine.clock.clone())
     };
     let (_, environment) = cluster.world.start_incarnation(id, clock);
     let network = cluster.network.connect(id, environment.clone());

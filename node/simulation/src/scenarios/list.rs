@@ -57,6 +57,14 @@ scenarios! {
     FAILOVER = "failover", failover::active_groups;
     /// The same while the table's Raft groups are quiescent.
     QUIESCENT_FAILOVER = "quiescent-failover", failover::quiescent_groups;
+    /// Writes and strong reads are timed in and outside the leader's zone, with zones 80 and 300 ms apart.
+    ZONE_LATENCY = "zone-latency", zones::latency;
+    /// The leader's zone is isolated or killed, while the table's Raft groups are active or quiescent.
+    ZONE_LOSS = "zone-loss", zones::loss;
+    /// A zone stays down for longer than the balancer waits for a node, and then only one of its nodes returns.
+    ZONE_KEEPS_VOTES = "zone-keeps-votes", zones::keeps_votes;
+    /// A single slow client uses one zone after the other.
+    LEADER_FOLLOWS_CLIENT = "leader-follows-client", zones::leader_follows_client;
     /// A read finds a transaction's write intent. Before the read looks up the outcome, the transaction finishes and
     /// its commit record is deleted.
     FORGOTTEN_COMMIT = "forgotten-commit", transactions::forgotten_commit;
@@ -163,6 +171,18 @@ scenarios! {
     /// A region sends old writes again, as after a rollback. The receivers have dropped the items' tombstones, and have
     /// split and restarted since.
     REGION_REPLAYS = "region-replays", crate::regions::faults::splits::replayed_writes;
+    /// Each region of a strongly consistent global table in turn is isolated and crashes, during splits.
+    STRONG_FAILOVER = "strong-failover", crate::regions::strong::scenarios::failover;
+    /// Random faults hit all three regions of a strongly consistent global table, from before its creation.
+    STRONG_FAULTS = "strong-faults", crate::regions::strong::scenarios::random_faults;
+    /// A region is lost for good after writes that only it and the witness have.
+    STRONG_WITNESS = "strong-witness", crate::regions::strong::scenarios::witness;
+    /// A region fails while a strongly consistent global table is created.
+    STRONG_FAILED_CREATION = "strong-failed-creation", crate::regions::strong::scenarios::failed_creation;
+    /// A region loses its data of the shared cluster, and must vote again afterwards.
+    STRONG_LOST_DATA = "strong-lost-data", crate::regions::strong::scenarios::lost_data;
+    /// Two of three regions are lost, and the last one detaches its replica.
+    STRONG_DETACH = "strong-detach", crate::regions::strong::scenarios::detach;
     /// A leader shuts down gracefully just after all other nodes have started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a quiescent Raft group transfers its leadership, and the successor's vote requests are lost.
