@@ -2,6 +2,7 @@
 
 import json
 import os
+import pty
 import signal
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import pytest
 from botocore.exceptions import ClientError, ConnectionClosedError
 
 import cluster as clusters
+import dax_wire
 import two_regions
 from cluster import binary, wait_until
 from conftest import create_table
@@ -19,6 +21,7 @@ from iam import allow, create_user
 from node_fixtures import cluster_sizes
 from refusals import refused
 from test_audit import last
+from test_cached_replies import OK, dax_client
 from test_functions import ROLE, lambda_client, zipped
 
 INDEX = {
@@ -70,7 +73,8 @@ class Faults:
 
 @pytest.fixture(scope="module")
 def trio(tmp_path_factory):
-    cluster = clusters.start(clusters.three_nodes(tmp_path_factory.mktemp("faults"), "--allow-faults"))
+    nodes = clusters.three_nodes(tmp_path_factory.mktemp("faults"), "--allow-faults")
+    cluster = clusters.start(clusters.accelerated(nodes))
     yield cluster
     cluster.kill()
 
@@ -203,9 +207,9 @@ def test_unprocessed_items_are_exactly_those_not_written_and_retries_finish(clie
     assert rounds > 1 and sorted(int(item["r"]["N"]) for item in read) == list(range(25))
 
 
-def test_conflict_cancels_a_transaction_but_never_the_retry_of_a_committed_one(client, faults, table):
-    def write(token):
-        items = [{"Update": {"TableName": table, "Key": key(0, name), **ADD_ONE}} for name in "ab"]
+def test_conflict_cancels_a_transaction_and_request_tokens_keep_their_meaning(client, faults, table):
+    def write(token, names="ab"):
+        items = [{"Update": {"TableName": table, "Key": key(0, name), **ADD_ONE}} for name in names]
         client.transact_write_items(TransactItems=items, ClientRequestToken=table + token)
 
     write("committed")
@@ -214,6 +218,9 @@ def test_conflict_cancels_a_transaction_but_never_the_retry_of_a_committed_one(c
     with refused("TransactionCanceledException") as refusal:
         write("cancelled")
     assert sorted(reasons(refusal)) == ["None", "TransactionConflict"]
+    for token in ("committed", "cancelled"):
+        with refused("IdempotentParameterMismatchException"):
+            write(token, "cd")
     with refused("TransactionCanceledException", "TransactionConflict"):
         client.transact_get_items(TransactItems=[{"Get": {"TableName": table, "Key": key(0)}}])
     assert [item["n"]["N"] for item in client.scan(TableName=table, ConsistentRead=True)["Items"]] == ["1", "1"]
@@ -331,6 +338,16 @@ def test_stale_read_never_hits_a_table_that_is_served_from_the_cache(trio):
         client.update_item(TableName="cached", Key=key(1), **ADD_ONE)
         assert client.get_item(TableName="cached", Key=key(1))["Item"]["n"] == {"N": str(number)}
         assert client.scan(TableName="cached")["Items"][0]["n"] == {"N": str(number)}
+    faults.clear()
+
+
+def test_dax_clients_are_not_hit(trio):
+    faults = Faults(trio)
+    dax_wire.create_table(trio.client(), dax_wire.TABLE)
+    faults.add("throttling", dax_wire.TABLE)
+    with dax_client(trio) as ask:
+        assert ask(dax_wire.dax_get("one")).startswith(OK)
+    assert faults.rules()[0]["matched"] == 0
     faults.clear()
 
 
@@ -462,6 +479,18 @@ def test_run_removes_its_rules_after_a_signal(faults, number):
         assert running.stdout.readline() == b"started\n"
         running.send_signal(number)
         assert running.wait(60) == 128 + number
+    assert faults.rules() == []
+
+
+def test_run_removes_its_rules_after_ctrl_c_in_a_terminal(faults):
+    terminal, device = pty.openpty()
+    run = [binary(), "faults", "run", "--preset", "retries", "--", "sh", "-c", "echo started; exec sleep 600"]
+    with subprocess.Popen(["setsid", "--ctty", *run], env=faults.variables, stdin=device, stdout=subprocess.PIPE) as it:
+        assert it.stdout.readline() == b"started\n"
+        os.write(terminal, b"\x03")
+        assert it.wait(60) == 128 + signal.SIGINT
+    os.close(terminal)
+    os.close(device)
     assert faults.rules() == []
 
 

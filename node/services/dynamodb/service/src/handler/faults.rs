@@ -11,9 +11,10 @@ pub(super) use client::FaultyClient;
 use super::{AuthorizedTable, OperationHandler, fan_out};
 use futures::future::join_all;
 use stator_catalog::TableDescription;
+use stator_cluster::Deadline;
 use stator_commands::{
     Refusal,
-    transactions::{CancellationReason, CancellationReasons, LocatedGet, LocatedWrite, RequestToken, TransactionWrite},
+    transactions::{CancellationReason, LocatedGet, LocatedWrite, RequestToken, TransactionWrite},
 };
 use stator_dynamodb_model::api::{
     ApiError,
@@ -22,6 +23,7 @@ use stator_dynamodb_model::api::{
 use stator_faults_service::{Choice, Kind};
 use stator_gateway::Allowed;
 use stator_item::TableId;
+use stator_transactions::{Coordinator, WriteOutcome};
 use std::sync::Arc;
 
 /// The most items in a short page.
@@ -99,54 +101,53 @@ pub(super) async fn key_reads(
     Ok(())
 }
 
-/// Returns the choice to cancel a transaction whose items are in `tables`, with the reason for each item.
-fn cancellation<'c>(client: &'c FaultyClient, tables: &[TableId]) -> Option<(&'c Choice, CancellationReasons)> {
+/// Returns the choice to cancel a transaction whose items are in `tables`, with the index and the reason of the item
+/// that fails.
+fn cancellation(
+    client: &FaultyClient,
+    tables: impl Iterator<Item = TableId>,
+) -> Option<(&Choice, usize, CancellationReason)> {
     let throttling = client.choose(Kind::Throttling).map(|choice| (choice, true));
     let (choice, is_throttled) = throttling.or_else(|| Some((client.choose(Kind::Conflict)?, false)))?;
-    let selected = |(index, id): (usize, &TableId)| Some((index, client.selected_table(choice, *id)?));
-    let selected: Vec<_> = tables.iter().enumerate().filter_map(selected).collect();
+    let selected = |(index, id)| Some((index, client.selected_table(choice, id)?));
+    let selected: Vec<_> = tables.enumerate().filter_map(selected).collect();
     let (index, table) = *selected.get((choice.random as usize).checked_rem(selected.len())?)?;
-    let mut reasons = vec![None; tables.len()];
-    reasons[index] = Some(if is_throttled {
-        CancellationReason::of_throttled(&client::throttled(table, table.id, true))
-    } else {
-        CancellationReason::Conflict
-    });
-    Some((choice, reasons))
+    let throttled = || CancellationReason::of_throttled(&client::throttled(table, table.id, true));
+    Some((choice, index, if is_throttled { throttled() } else { CancellationReason::Conflict }))
 }
 
 /// Cancels a read transaction if a rule says so.
 pub(super) fn before_reads(handler: &OperationHandler<'_>, gets: &[LocatedGet]) -> Result<(), Refusal> {
     let Some(client) = client(handler) else { return Ok(()) };
-    let tables: Vec<TableId> = gets.iter().map(|get| get.location.table).collect();
-    let Some((choice, reasons)) = cancellation(client, &tables) else { return Ok(()) };
+    let Some((choice, index, reason)) = cancellation(client, gets.iter().map(|get| get.location.table)) else {
+        return Ok(());
+    };
     client.record(choice);
-    Err(Refusal::Cancelled(reasons))
+    Err(Refusal::Cancelled((0..gets.len()).map(|at| (at == index).then(|| reason.clone())).collect()))
 }
 
-/// Cancels a write transaction if a rule says so, and otherwise prepares stale reads of its items.
-pub(super) async fn before_writes(
-    handler: &OperationHandler<'_>,
-    allowed: Allowed,
-    writes: &[LocatedWrite],
-    request: Option<&RequestToken>,
-) -> Result<(), Refusal> {
-    let Some(client) = client(handler) else { return Ok(()) };
-    let tables: Vec<TableId> = writes.iter().map(|write| write.location.table).collect();
-    if let Some((choice, reasons)) = cancellation(client, &tables) {
-        // The retry of a committed transaction must succeed, because a cancellation says that nothing was written.
-        let committed = match request.zip(writes.first()) {
-            Some((token, first)) => {
-                handler.service.coordinator.get(allowed).has_committed(first, token.clone(), handler.deadline).await
-            }
-            None => Ok(false),
-        };
-        if committed == Ok(false) {
-            client.record(choice);
-            return Err(Refusal::Cancelled(reasons));
-        }
+/// Runs a write transaction, and cancels it if a rule says so.
+///
+/// To cancel it, one write is replaced by a condition that always fails. The coordinator then treats the request token
+/// as always: the retry of a committed transaction succeeds, and another request with the token is rejected.
+pub(super) async fn write(
+    (client, coordinator): (&FaultyClient, &Coordinator),
+    mut writes: Vec<LocatedWrite>,
+    request: Option<RequestToken>,
+    deadline: Deadline,
+) -> Result<WriteOutcome, Refusal> {
+    let Some((choice, index, reason)) = cancellation(client, writes.iter().map(|write| write.location.table)) else {
+        let changes = writes.iter().filter(|placed| !matches!(placed.write, TransactionWrite::Check(_)));
+        join_all(changes.map(|it| client.before_write(it.location.table, it.write.key(), deadline))).await;
+        return coordinator.write(writes, request, deadline).await;
+    };
+    writes[index].write = writes[index].failing_check();
+    let mut outcome = coordinator.write(writes, request, deadline).await;
+    if let Err(Refusal::Cancelled(reasons)) = &mut outcome
+        && let Some(failed) = reasons.get_mut(index)
+    {
+        *failed = Some(reason);
+        client.record(choice);
     }
-    let changes = writes.iter().filter(|placed| !matches!(placed.write, TransactionWrite::Check(_)));
-    join_all(changes.map(|it| client.before_write(it.location.table, it.write.key(), handler.deadline))).await;
-    Ok(())
+    outcome
 }

@@ -88,11 +88,12 @@ impl OperationHandler<'_> {
         request: Option<RequestToken>,
     ) -> Result<WriteOutcome, Refusal> {
         audit::writes(self, &writes);
-        if self.faults.is_some() {
-            Box::pin(faults::before_writes(self, allowed, &writes, request.as_ref())).await?;
-        }
         writes.iter_mut().for_each(|placed| placed.write.set_writer(self.writer));
-        self.service.coordinator.get(allowed).write(writes, request, self.deadline).await
+        let coordinator = self.service.coordinator.get(allowed);
+        if let Some(client) = faults::client(self) {
+            return Box::pin(faults::write((client, coordinator), writes, request, self.deadline)).await;
+        }
+        coordinator.write(writes, request, self.deadline).await
     }
 
     /// Returns the outcome of a committed transaction. An idempotent retry writes nothing, and reads the items to
