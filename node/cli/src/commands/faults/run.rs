@@ -11,6 +11,7 @@ use crate::{
     output,
 };
 use clap::Args;
+use futures::FutureExt;
 use rustix::{
     process::{Pid, Signal, getpgrp, kill_process},
     termios::tcgetpgrp,
@@ -27,7 +28,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    process::{Child, Command},
+    process::Command,
     signal::unix::{self, SignalKind},
 };
 
@@ -62,28 +63,32 @@ impl Signals {
         Ok(Signals([interrupt, terminate, unix::signal(SignalKind::hangup())?]))
     }
 
-    /// Waits for a signal, and passes it on to the command.
-    async fn forward_next(&mut self, command: Option<Pid>) {
+    async fn next(&mut self) -> Signal {
         let [interrupt, terminate, hangup] = &mut self.0;
-        let signal = tokio::select! {
+        tokio::select! {
             _ = interrupt.recv() => Signal::INT,
             _ = terminate.recv() => Signal::TERM,
             _ = hangup.recv() => Signal::HUP,
-        };
-        // A terminal sends Ctrl-C to the command itself, and a second one would interrupt its cleanup.
-        let is_in_foreground = || File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
-        if let Some(command) = command.filter(|_| signal != Signal::INT || !is_in_foreground()) {
-            // This fails only if the command has just ended.
-            let _ = kill_process(command, signal);
         }
     }
 
-    async fn wait_for(&mut self, child: &mut Child) -> io::Result<ExitStatus> {
+    /// Runs the command and passes signals on to it. Does not start it if a signal has already arrived.
+    async fn run(&mut self, mut command: Command) -> io::Result<ExitStatus> {
+        if let Some(signal) = self.next().now_or_never() {
+            return Ok(ExitStatus::from_raw(signal.as_raw()));
+        }
+        let mut child = command.spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        // A terminal sends Ctrl-C to the command itself, and a second one would interrupt its cleanup.
+        let is_in_foreground = || File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
         loop {
-            tokio::select! {
+            let signal = tokio::select! {
                 status = child.wait() => return status,
-                () = self.forward_next(pid) => {}
+                signal = self.next() => signal,
+            };
+            if let Some(pid) = pid.filter(|_| signal != Signal::INT || !is_in_foreground()) {
+                // This fails only if the command has just ended.
+                let _ = kill_process(pid, signal);
             }
         }
     }
@@ -104,7 +109,7 @@ pub async fn run(arguments: RunArgs, target: &AnyTarget) -> Result<ExitCode, Ser
     let mut signals = Signals::listen().map_err(ServerError::io("cannot handle signals"))?;
     let (table, lifetime_ms) = (table.unwrap_or_default(), Some(milliseconds(lifetime)));
     let added = add(target, presets::rules(&preset, &Rule { table, seed, lifetime_ms, ..Rule::default() })).await?;
-    let status = async { signals.wait_for(&mut command.spawn()?).await }.await;
+    let status = signals.run(command).await;
     let ids: Vec<u64> = added.rules.iter().map(|rule| rule.id).collect();
     match clear(target, ClearFaultsRequest { ids, all: false }).await {
         // The report goes to stderr, so that stdout has only the command's output.

@@ -58,7 +58,7 @@ impl FaultCalls {
             return None;
         }
         faults.update(&self.node);
-        Some(Report { is_enabled: true, counts: faults.counts().collect() })
+        Some(faults.report())
     }
 
     /// Returns once each responding node applies the rules of `catalog`.

@@ -26,7 +26,7 @@ use state::{FaultRules, StoredRule};
 use stator_cluster::Node;
 use stator_environment::Environment;
 use stator_item::NodeId;
-use stator_proto::faults::{Counts, Hit};
+use stator_proto::faults::{Counts, Hit, Report};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -211,8 +211,9 @@ impl Faults {
         self.previous_items.lock().remove_expired(now);
     }
 
-    fn counts(&self) -> impl Iterator<Item = (u64, Counts)> {
-        Vec::from_iter(self.rules.read().values().map(|local| (local.id, local.counts.lock().clone()))).into_iter()
+    fn report(&self) -> Report {
+        let counts = self.rules.read().values().map(|local| (local.id, local.counts.lock().clone())).collect();
+        Report { is_enabled: true, counts }
     }
 }
 
