@@ -126,7 +126,12 @@ fn call(event: &Event) -> Option<(String, Call)> {
         }
         (Operation::Delete { key, .. }, _) => Some((object(key)?, Call::Delete { sort: number(key, "sk")? })),
         (Operation::Page { of: PageSource::Query { pk, index, .. }, .. }, Some(Answer::Page { items, .. })) => {
-            let seen = items.iter().filter_map(|item| Some((number(item, "sk")?, content(item)?))).collect();
+            let mut seen: Vec<_> =
+                items.iter().filter_map(|item| Some((number(item, "sk")?, content(item)?))).collect();
+            if index.is_some() {
+                // DynamoDB guarantees no order among the items with equal index keys.
+                seen.chunk_by_mut(|one, other| one.1.rank == other.1.rank).for_each(<[_]>::sort_unstable);
+            }
             Some((pk.clone(), if index.is_some() { Call::ReadIndex(seen) } else { Call::ReadItems(seen) }))
         }
         _ => None,
@@ -180,6 +185,16 @@ mod tests {
             ],
         );
         assert_valid(&indexes(), &[unknown(0, put(1, Some(1), 1).0), event(10, 19, read(index, &[]))]);
+    }
+
+    #[test]
+    fn index_may_return_items_in_any_order_only_if_their_index_keys_are_equal() {
+        let history = |rank| {
+            let seen = read(Some(LOCAL_INDEX), &[(2, Some(rank), 20), (1, Some(1), 10)]);
+            [event(0, 9, put(1, Some(1), 10)), event(10, 19, put(2, Some(rank), 20)), event(20, 29, seen)]
+        };
+        assert_valid(&indexes(), &history(1));
+        assert_violation(&indexes(), &history(2));
     }
 
     #[test]
