@@ -23,16 +23,17 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinHandle,
+    time::Instant,
 };
 
 /// The source or destination of proxied traffic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Endpoint {
-    /// A node of this cluster, identified by its index.
+    /// A node, identified by the number that its proxy was given.
     Node(usize),
     /// All clients, treated as one endpoint.
     Clients,
-    /// All processes that are not nodes of this cluster, such as the nodes of another region.
+    /// All processes that are not known as nodes.
     External,
 }
 
@@ -47,6 +48,15 @@ pub struct Rule {
     /// Simulated packet loss, per thousand chunks of forwarded bytes. A lost chunk is delivered after a TCP
     /// retransmission delay.
     pub lost_per_mille: u32,
+    pub bandwidth: Option<Bandwidth>,
+}
+
+/// A limit on the rate of traffic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bandwidth {
+    /// All connections whose rules have the same number share the limit.
+    pub link: usize,
+    pub bits_per_second: u64,
 }
 
 /// Counts the traffic affected by the fault rules, as evidence that a fault took effect.
@@ -69,6 +79,8 @@ pub struct Links(Arc<Shared>);
 pub(crate) struct Shared {
     rules: watch::Sender<BTreeMap<Pair, Rule>>,
     stats: Mutex<FaultStats>,
+    /// The time at which each link with a limited bandwidth has sent all that it has accepted.
+    busy_until: Mutex<BTreeMap<usize, Instant>>,
     origins: Origins,
     rng: Mutex<Rng>,
 }
@@ -99,6 +111,7 @@ impl Links {
         Links(Arc::new(Shared {
             rules: watch::Sender::default(),
             stats: Mutex::default(),
+            busy_until: Mutex::default(),
             origins: Origins::default(),
             rng: Mutex::new(Rng::with_seed(seed)),
         }))
@@ -136,6 +149,11 @@ impl Links {
         self.0.origins.set(node, pid);
     }
 
+    /// Returns the nodes that have a process ID.
+    pub fn nodes(&self) -> Vec<usize> {
+        self.0.origins.nodes()
+    }
+
     /// Replaces all fault rules.
     pub fn set_rules(&self, rules: BTreeMap<Pair, Rule>) {
         self.0.rules.send_replace(rules);
@@ -163,6 +181,15 @@ impl Shared {
 
     fn rule(&self, pair: Pair) -> Rule {
         self.rules.borrow().get(&pair).copied().unwrap_or_default()
+    }
+
+    /// Queues `bytes` on a link, and returns the time at which the last of them has been sent.
+    fn transmit(&self, bandwidth: Bandwidth, bytes: usize) -> Instant {
+        let (now, mut links) = (Instant::now(), self.busy_until.lock().unwrap_or_else(PoisonError::into_inner));
+        let busy_until = links.entry(bandwidth.link).or_insert(now);
+        let time = Duration::from_secs_f64(8.0 * bytes as f64 / bandwidth.bits_per_second.max(1) as f64);
+        *busy_until = now.max(*busy_until) + time;
+        *busy_until
     }
 
     /// Waits until the direction `pair` is not blocked. Returns whether it had to wait.
@@ -203,8 +230,7 @@ impl Shared {
         onward.set_nodelay(true)?;
         let (caller_in, caller_out) = stream.into_split();
         let (target_in, target_out) = onward.into_split();
-        // Close both sides as soon as one direction ends. Unlike in a real network partition, a reset reaches the peer
-        // even while traffic is blocked.
+        // Close both sides as soon as one direction ends.
         tokio::select! {
             result = pump(self.clone(), outbound, caller_in, target_out) => result,
             result = pump(self.clone(), inbound, target_in, caller_out) => result,

@@ -39,6 +39,10 @@ impl Origins {
         };
     }
 
+    pub fn nodes(&self) -> Vec<usize> {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+    }
+
     /// Returns the node whose process owns this loopback socket.
     pub async fn find(&self, ports: Ports) -> Option<usize> {
         let mut inode = None;

@@ -6,21 +6,25 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::tcp::{OwnedReadHalf, OwnedWriteHalf},
-    sync::mpsc,
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::Instant,
 };
 
 const CHUNK_BYTES: usize = 16 << 10;
-/// Maximum number of byte chunks queued for forwarding. Beyond this, the sender gets backpressure.
-const CHUNKS_MAX: usize = 64;
+/// Maximum number of bytes in flight, like TCP's window. Beyond this, the sender gets backpressure.
+const WINDOW_BYTES: usize = 4 << 20;
+/// How far a connection may queue ahead on a link with a limited bandwidth. Timers are too coarse to wait for each
+/// chunk, and a longer queue would hold up the link's other connections.
+const QUEUE_TIME: Duration = Duration::from_millis(5);
 /// TCP's minimum retransmission timeout.
 const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 
-type Chunk = (Instant, Vec<u8>);
+/// The time of delivery, the bytes, and their share of the window.
+type Chunk = (Instant, Vec<u8>, OwnedSemaphorePermit);
 
 /// Forwards bytes from `from` to `to` until either side closes.
 pub(super) async fn pump(shared: Arc<Shared>, pair: Pair, from: OwnedReadHalf, to: OwnedWriteHalf) -> io::Result<()> {
-    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+    let (sender, receiver) = mpsc::unbounded_channel();
     let reading = read_chunks(shared.clone(), pair, from, sender);
     let writing = write_chunks(shared, pair, receiver, to);
     let (read, written) = tokio::join!(reading, writing);
@@ -31,18 +35,28 @@ async fn read_chunks(
     shared: Arc<Shared>,
     pair: Pair,
     mut from: OwnedReadHalf,
-    chunks: mpsc::Sender<Chunk>,
+    chunks: mpsc::UnboundedSender<Chunk>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; CHUNK_BYTES];
+    let (mut buffer, window) = (vec![0; CHUNK_BYTES], Arc::new(Semaphore::new(WINDOW_BYTES)));
     loop {
         let length = from.read(&mut buffer).await?;
         if length == 0 {
             return Ok(());
         }
         let chunk = buffer.get(..length).unwrap_or_default().to_vec();
-        if chunks.send((Instant::now() + chunk_delay(&shared, pair), chunk)).await.is_err() {
+        let share = window.clone().acquire_many_owned(length as u32).await.map_err(io::Error::other)?;
+        let sent = shared.rule(pair).bandwidth.map_or_else(Instant::now, |limit| shared.transmit(limit, length));
+        if chunks.send((sent + chunk_delay(&shared, pair), chunk, share)).is_err() {
             return Ok(());
         }
+        wait_until(sent - QUEUE_TIME).await;
+    }
+}
+
+/// Unlike `sleep_until`, does not wait for the timer's next millisecond if `time` has passed.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        tokio::time::sleep_until(time).await;
     }
 }
 
@@ -59,7 +73,7 @@ fn chunk_delay(shared: &Shared, pair: Pair) -> Duration {
         delay += retransmit_timeout;
         retransmit_timeout *= 2;
     }
-    if !delay.is_zero() {
+    if !delay.is_zero() || rule.bandwidth.is_some() {
         shared.stats().delayed_chunks += 1;
     }
     delay
@@ -68,16 +82,18 @@ fn chunk_delay(shared: &Shared, pair: Pair) -> Duration {
 async fn write_chunks(
     shared: Arc<Shared>,
     pair: Pair,
-    mut chunks: mpsc::Receiver<Chunk>,
+    mut chunks: mpsc::UnboundedReceiver<Chunk>,
     mut to: OwnedWriteHalf,
 ) -> io::Result<()> {
-    while let Some((due, chunk)) = chunks.recv().await {
-        tokio::time::sleep_until(due).await;
+    while let Some((due, chunk, _share)) = chunks.recv().await {
+        wait_until(due).await;
         if shared.rule(pair).blocked {
             shared.stats().held_bytes += chunk.len() as u64;
             shared.wait_until_unblocked(pair).await;
         }
         to.write_all(&chunk).await?;
     }
+    // A node that dies behind a network partition is silent: its peers do not learn that the connection has closed.
+    shared.wait_until_unblocked(pair).await;
     to.shutdown().await
 }

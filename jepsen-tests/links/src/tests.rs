@@ -119,3 +119,30 @@ async fn delay_and_loss_rules_slow_down_traffic() {
     let effect = links.take_stats();
     assert!(effect.delayed_chunks >= 3 && effect.lost_chunks >= 1, "{effect:?}");
 }
+
+#[tokio::test]
+async fn connections_of_one_link_share_its_bandwidth() {
+    let (links, proxy, first) = connect_through_proxy().await;
+    let second = TcpStream::connect(proxy.address).await.expect("the proxy accepts connections");
+    let bandwidth = Some(Bandwidth { link: 0, bits_per_second: 800_000 });
+    links.set_rules(rule(TO_NODE, Rule { bandwidth, ..Rule::default() }));
+    let (start, mut streams, mut bytes) = (Instant::now(), [first, second], [0; 10_000]);
+    for stream in &mut streams {
+        stream.write_all(&bytes).await.expect("connected");
+    }
+    for stream in &mut streams {
+        timeout(WAIT, stream.read_exact(&mut bytes)).await.expect("the echo arrives").expect("connected");
+    }
+    assert!(start.elapsed() >= Duration::from_millis(200));
+}
+
+#[tokio::test]
+async fn close_of_a_connection_reaches_the_peer_only_after_healing() {
+    let (links, _proxy, mut stream) = connect_through_proxy().await;
+    round_trip(&mut stream).await;
+    links.set_rules(rule(TO_NODE, Rule { blocked: true, ..Rule::default() }));
+    stream.shutdown().await.expect("connected");
+    assert!(timeout(SHORT, stream.read(&mut [0])).await.is_err(), "the connection should stay open");
+    links.heal();
+    assert_eq!(timeout(WAIT, stream.read(&mut [0])).await.expect("the proxy closes it").ok(), Some(0));
+}
