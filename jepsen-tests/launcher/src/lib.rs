@@ -3,7 +3,7 @@
 
 pub use rustix::process::Signal;
 
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, kill_process, kill_process_group};
 use std::{
     env,
     ffi::{OsStr, OsString},
@@ -11,6 +11,7 @@ use std::{
     io,
     net::{Ipv4Addr, TcpListener, UdpSocket},
     ops::Range,
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, ChildStdout, Command, ExitStatus, Stdio},
     sync::{
@@ -80,12 +81,21 @@ pub struct Process {
     pub command: Command,
     log: Option<PathBuf>,
     child: Option<Child>,
+    has_group: bool,
 }
 
 impl Process {
     /// Prepares a process without starting it. With a `log`, it has no input and appends all its output to that file.
     pub fn new(command: Command, log: Option<PathBuf>) -> Process {
-        Process { command, log, child: None }
+        Process { command, log, child: None, has_group: false }
+    }
+
+    /// Gives the process a process group of its own, and sends all signals to that group. They then also reach a server
+    /// that a wrapper such as `npx` or `sh` has started.
+    pub fn with_group(mut self) -> Process {
+        self.command.process_group(0);
+        self.has_group = true;
+        self
     }
 
     /// Prepares a node without starting it, by adding `settings` to a `stator start` command.
@@ -133,14 +143,15 @@ impl Process {
     /// Sends a signal. Fails if the process is known to have ended, because its PID may have been reused.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         let child = self.child.as_ref().ok_or_else(|| io::Error::other("the process is not running"))?;
-        Ok(kill_process(Pid::from_child(child), signal)?)
+        let send = if self.has_group { kill_process_group } else { kill_process };
+        Ok(send(Pid::from_child(child), signal)?)
     }
 
     /// Kills the process with SIGKILL, even if it is paused, and waits until it has ended.
     pub fn kill(&mut self) {
+        // These calls fail only if the process has already exited.
+        let _ = self.signal(Signal::KILL);
         if let Some(mut child) = self.child.take() {
-            // These calls fail only if the process has already exited.
-            let _ = child.kill();
             let _ = child.wait();
         }
     }
