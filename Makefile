@@ -28,6 +28,7 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-
 .PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
 .PHONY: test-rust-slow estimate package-tools image-tools package-test-tools
+.PHONY: experiment record-experiments
 .PHONY: endurance test-terraform install fix fuzz release package image test-packages help
 
 run: ## Make a quick, unoptimised build, and start one development node on 127.0.0.1:8000.
@@ -43,12 +44,19 @@ install: ## Options: PREFIX=folder, FEATURES=wasm,parquet
 	install $(CARGO_TARGET_DIR)/release-no-lto/stator "$(BINDIR)/stator"
 	@[ "$$(command -v stator)" = "$(BINDIR)/stator" ] || echo 'To use it, run: export PATH="$(BINDIR):$$PATH"'
 
-regions: ## Run two regions over a slow link, then partition them. Writes regions.html.
-regions: estimate ## Options: DELAY=80 CUT=10 SECONDS=60 OUT=...
-	cargo build --bin stator
-	@STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator python3 examples/regions/run.py \
-		$(if $(DELAY),--delay $(DELAY)) $(if $(CUT),--cut $(CUT)) \
-		$(if $(SECONDS),--seconds $(SECONDS)) $(if $(OUT),--out $(OUT))
+experiment regions: NAME := eventual-and-strong
+experiment: ## Run an experiment of docs/guides/experiments.md. Writes NAME-results/report.html.
+experiment: ## Options: NAME=cache, or FILE=path for your own
+regions: ## Compare eventual and strong tables in three regions over slow and broken links: the default experiment.
+experiment regions: estimate
+	cargo build --bin stator --bin stator-chaos
+	$(CARGO_TARGET_DIR)/debug/stator-chaos run $(or $(FILE),examples/experiments/$(NAME).toml)
+
+record-experiments: ## Run all experiments with optimised builds, and put their results into the guide.
+record-experiments: $(if $(BINARY),,release) ## Options: ONLY="cache replicas", BINARY=path, CHAOS=path
+	$(if $(CHAOS),,cargo build --profile release-no-lto --locked -p stator-chaos)
+	python3 examples/experiments/record.py $(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) \
+		$(or $(CHAOS),$(CARGO_TARGET_DIR)/release-no-lto/stator-chaos) $(ONLY)
 
 picture: release ## Record `stator demo` as docs/guides/demo.svg for the README.
 	python3 examples/demo/record.py $(CARGO_TARGET_DIR)/release/stator docs/guides/demo.svg

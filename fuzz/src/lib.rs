@@ -66,6 +66,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "accelerator", run: client::accelerator },
     Target { name: "import", run: stator_backup_model::import::fuzz::read_any },
     Target { name: "migrate", run: stator_migrate::fuzz::parse_any },
+    Target { name: "experiment", run: stator_experiment::fuzz },
     Target { name: "route-hint", run: client::route_hint },
     Target { name: "batch", run: disk::batch },
     Target { name: "row", run: disk::row },

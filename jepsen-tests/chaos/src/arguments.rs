@@ -1,9 +1,15 @@
 //! Command-line arguments of `stator-chaos`.
 
-use crate::fault::FaultName;
+use crate::{fault::FaultName, sdk::AccessKey};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use stator_workloads::regions;
 use std::{path::PathBuf, time::Duration};
+
+/// The options of `run` whose settings an experiment takes from its file.
+const NOT_FOR_EXPERIMENTS: [&str; 14] = [
+    "workload", "faults", "inject", "heal", "nodes", "duration", "clients", "rate", "report", "history", "junit",
+    "network", "endpoint", "system",
+];
 
 /// Inject faults into a database and check the history that its clients observed
 #[derive(Parser, Debug)]
@@ -15,7 +21,7 @@ pub struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Run workloads against a cluster while injecting faults, and check the result
+    /// Run an experiment file, or run workloads under random faults, and check the result
     Run(Box<RunArgs>),
     /// List the faults, and show which of them this machine supports
     Faults,
@@ -40,6 +46,12 @@ pub enum Command {
 /// unknown, 4 if a check found a violation.
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
+    /// An experiment file, which describes the cluster, the workloads and the faults in place of the options
+    #[arg(value_name = "FILE.toml", conflicts_with_all = NOT_FOR_EXPERIMENTS)]
+    pub experiment: Option<PathBuf>,
+    /// Write the experiment's report, plots and CSV files to this folder [default: FILE-results]
+    #[arg(long, value_name = "FOLDER", requires = "experiment", conflicts_with_all = NOT_FOR_EXPERIMENTS)]
+    pub out: Option<PathBuf>,
     /// Workloads to run: one or more names, or `all`; see `stator-chaos workloads`
     #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "register")]
     pub workload: Vec<String>,
@@ -47,6 +59,12 @@ pub struct RunArgs {
     /// `stator-chaos faults`
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = str::parse::<FaultName>)]
     pub faults: Vec<FaultName>,
+    /// The shell command that injects the fault `command`. It gets the variables CHAOS_ENDPOINTS and CHAOS_PIDS
+    #[arg(long, value_name = "COMMAND")]
+    pub inject: Option<String>,
+    /// The shell command that heals the fault `command`, a few seconds later
+    #[arg(long, value_name = "COMMAND", requires = "inject")]
+    pub heal: Option<String>,
     /// Number of nodes to start. The `regions` workload starts a second cluster of the same size
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=7))]
     pub nodes: u64,
@@ -78,23 +96,29 @@ pub struct RunArgs {
     /// The binary under test [default: `stator` next to this program]
     #[arg(long, env = "STATOR_BINARY", value_name = "FILE")]
     pub stator: Option<PathBuf>,
-    /// Keep the nodes' directories and logs
+    /// Keep the nodes' directories and logs, and the tables in another database
     #[arg(long)]
     pub keep: bool,
-    /// Use these running DynamoDB-compatible endpoints instead of starting nodes. Only faults between the database and
-    /// its clients are then available
+    /// Use these running DynamoDB-compatible endpoints instead of starting nodes. Only the faults lost-reply and
+    /// command are then available
     #[arg(long, value_name = "URLS", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["nodes", "system", "stator", "network"])]
     pub endpoint: Vec<String>,
     /// Test another database, whose nodes are described in this TOML file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "stator", "network"])]
     pub system: Option<PathBuf>,
-    /// Access key for --endpoint and --system
+    /// Access key for another database
     #[arg(long, env = "AWS_ACCESS_KEY_ID", default_value = "chaos", value_name = "KEY")]
     pub access_key: String,
-    /// Secret access key for --endpoint and --system
+    /// Secret access key for another database
     #[arg(long, env = "AWS_SECRET_ACCESS_KEY", default_value = "chaos", hide_env_values = true, value_name = "SECRET")]
     pub secret_key: String,
+}
+
+impl RunArgs {
+    pub fn key(&self) -> AccessKey {
+        AccessKey { id: self.access_key.clone(), secret: self.secret_key.clone() }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
@@ -165,6 +189,8 @@ mod tests {
         let message = parse(&["--faults", "earthquake"]).expect_err("the fault does not exist").to_string();
         assert!(message.contains("unknown fault"), "{message}");
         assert!(parse(&["--endpoint", "http://a:1", "--nodes", "3"]).is_err());
+        assert!(parse(&["a.toml", "--out", "b", "--seed", "1"]).is_ok());
+        assert!(parse(&["a.toml", "--nodes", "3"]).is_err() && parse(&["--out", "b"]).is_err());
         assert!(workloads(&["nothing".to_owned()]).is_err_and(|message| message.contains("register")));
         assert_eq!(workloads(&["all".to_owned()]).map(|names| names.len()), Ok(stator_workloads::NAMES.len()));
     }

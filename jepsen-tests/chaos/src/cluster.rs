@@ -7,10 +7,11 @@ mod network;
 mod plan;
 mod roster;
 
-pub use external::{System, SystemNode};
-pub use network::NetworkFault;
+pub use external::{attached_system, read_system};
+pub use network::{NetworkFault, proxy_number};
 pub use plan::{Network, Plan};
 pub use roster::{NodeProcess, Roster};
+pub use stator_experiment::System;
 
 use crate::{
     error::Error,
@@ -66,9 +67,8 @@ impl Node {
 pub struct Cluster {
     pub plan: Plan,
     pub nodes: Vec<Node>,
+    /// The proxies of all clusters of the run.
     pub links: Links,
-    /// The TCP proxies in front of the nodes of the other region's cluster, if there is one.
-    pub remote_links: Option<Links>,
     /// The network bridge, if the nodes run in network namespaces.
     pub bridge: Option<Bridge>,
     pub directory: RunDirectory,
@@ -82,31 +82,23 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub async fn form(plan: Plan, directory: RunDirectory, key: AccessKey) -> Result<Cluster, Error> {
-        let bridge = match plan.network {
-            Network::Namespaces => Some(Bridge::build(NODES_MAX)?),
-            Network::Proxies => None,
-        };
-        let links = Links::new(plan.seed);
-        let mut cluster = Cluster {
-            plan,
-            nodes: Vec::new(),
-            links,
-            remote_links: None,
-            bridge,
-            directory,
-            roster: Roster::default(),
-            environment: Vec::new(),
-            external: None,
-            key,
-        };
-        cluster.environment = cluster.plan.preloads(cluster.directory.path())?;
-        for _ in 0..cluster.plan.nodes {
-            let index = cluster.add().await?;
-            cluster.start(index).await?;
+    /// Returns a cluster without nodes. [`Cluster::form`] or [`Cluster::attach`] adds them.
+    pub fn new(plan: Plan, links: Links, directory: RunDirectory, key: AccessKey) -> Cluster {
+        let (nodes, roster, environment) = Default::default();
+        Cluster { plan, nodes, links, bridge: None, directory, roster, environment, external: None, key }
+    }
+
+    pub async fn form(mut self) -> Result<Cluster, Error> {
+        if self.plan.network == Network::Namespaces {
+            self.bridge = Some(Bridge::build(NODES_MAX)?);
         }
-        cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
-        Ok(cluster)
+        self.environment = self.plan.preloads(self.directory.path())?;
+        for _ in 0..self.plan.nodes {
+            let index = self.add().await?;
+            self.start(index).await?;
+        }
+        self.wait_healthy(HEALTHY_TIMEOUT).await?;
+        Ok(self)
     }
 
     /// Prepares the next node without starting it, and returns its index. The first node bootstraps the cluster, and
@@ -125,7 +117,7 @@ impl Cluster {
         let mut proxies = Vec::new();
         let (mut client_address, mut peer_address) = (clients.clone(), peers.clone());
         if self.bridge.is_none() {
-            let proxy = self.links.listen(Callers::Nodes, index, peers.clone()).await;
+            let proxy = self.links.listen(Callers::Nodes, self.proxy_number(index), peers.clone()).await;
             proxies.push(proxy.map_err(Error::io("bind a proxy port"))?);
             peer_address = proxies[0].address.to_string();
             let (address, proxy) = self.client_endpoint(index, &clients).await?;
@@ -142,9 +134,8 @@ impl Cluster {
             ("--peer-advertise", peer_address.clone()),
         ];
         command.extend(pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
-        if let Some(region) = self.plan.region {
-            command.extend(["--region".to_owned(), region.to_owned()]);
-        }
+        command.extend(self.plan.region.iter().map(|region| format!("--region={region}")));
+        command.extend(self.plan.zones.iter().cycle().nth(index).map(|zone| format!("--zone={zone}")));
         if self.bridge.is_some() {
             command.push("--insecure-http".to_owned());
         }
@@ -180,7 +171,7 @@ impl Cluster {
         if !self.plan.proxied_clients {
             return Ok((address.to_owned(), None));
         }
-        let proxy = self.links.listen(Callers::Clients, index, address.to_owned()).await;
+        let proxy = self.links.listen(Callers::Clients, self.proxy_number(index), address.to_owned()).await;
         let proxy = proxy.map_err(Error::io("bind a proxy port"))?;
         Ok((proxy.address.to_string(), Some(proxy)))
     }
@@ -251,14 +242,14 @@ impl Cluster {
         (0..self.nodes.len()).filter(|index| self.nodes[*index].is_member).collect()
     }
 
-    /// Returns the addresses at which clients reach the member nodes.
-    pub fn client_addresses(&self) -> Vec<String> {
-        self.members().into_iter().map(|index| self.nodes[index].client_address.clone()).collect()
+    /// Returns whether an experiment has removed all nodes for good.
+    pub fn is_destroyed(&self) -> bool {
+        self.members().is_empty()
     }
 
-    /// Prefixes `text` with this cluster's region, if the run has several regions.
+    /// Prefixes `text` with this cluster's region, if the run names its regions.
     pub fn with_region(&self, text: String) -> String {
-        match self.plan.region {
+        match &self.plan.region {
             Some(region) => format!("{region}: {text}"),
             None => text,
         }
@@ -268,6 +259,12 @@ impl Cluster {
     pub fn administer(&self, index: usize, arguments: &[&str]) -> Result<String, Error> {
         let data = self.nodes[index].data.display().to_string();
         run_stator(&self.plan, &[arguments, &["--data", &data]].concat())
+    }
+
+    /// Serves a table's reads from the cache, at this consistency level.
+    pub fn accelerate(&self, table: &str, level: &str) -> Result<(), Error> {
+        self.administer(0, &["tables", "accelerate", table])?;
+        self.administer(0, &["tables", "accelerate", table, "--consistency", level]).map(drop)
     }
 
     /// Returns the cluster status as reported by the first node that responds.
@@ -352,7 +349,7 @@ impl Cluster {
         let mut missing;
         loop {
             missing = match self.status() {
-                Some(status) => unhealthy_reason(&status, self.members().len()),
+                Some(status) => unhealthy_reason(&status, self.members().len(), self.plan.has_five_replicas),
                 None => Some("no node responds".to_owned()),
             };
             match missing {
@@ -381,16 +378,16 @@ pub fn run_stator(plan: &Plan, arguments: &[&str]) -> Result<String, Error> {
 }
 
 /// Returns the reason why a cluster of `nodes_count` nodes is not healthy, or `None` if it is healthy.
-fn unhealthy_reason(status: &Value, nodes_count: usize) -> Option<String> {
+fn unhealthy_reason(status: &Value, nodes_count: usize, may_have_five: bool) -> Option<String> {
     let none = Vec::new();
     let nodes = status["nodes"].as_array().unwrap_or(&none);
     let alive = nodes.iter().filter(|node| node["alive"] == true).count();
     if (nodes.len(), alive) != (nodes_count, nodes_count) {
         return Some(format!("{alive} of {} nodes are alive, {nodes_count} were started", nodes.len()));
     }
-    let expected_replicas = if nodes_count >= 3 { 3 } else { nodes_count };
     for partition in status["partitions"].as_array().unwrap_or(&none) {
         let replicas = partition["replicas"].as_array().unwrap_or(&none);
+        let expected_replicas = if may_have_five && replicas.len() == 5 { 5 } else { nodes_count.min(3) };
         let is_good = |replica: &&Value| {
             (nodes_count < 3 || replica["role"] != "learner")
                 && replica["lag"].as_u64().is_some_and(|lag| lag <= LAG_MAX)
@@ -408,7 +405,7 @@ fn unhealthy_reason(status: &Value, nodes_count: usize) -> Option<String> {
     None
 }
 
-/// Sends a GET request and returns the raw response (up to 64 KiB), or `None` if the request fails or times out.
+/// Sends a GET request and returns the raw response (up to 4 MiB), or `None` if the request fails or times out.
 pub async fn probe(address: &str, path: &str) -> Option<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let exchange = async {
@@ -416,7 +413,7 @@ pub async fn probe(address: &str, path: &str) -> Option<String> {
         let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut reply = Vec::new();
-        stream.take(64 << 10).read_to_end(&mut reply).await.ok()?;
+        stream.take(4 << 20).read_to_end(&mut reply).await.ok()?;
         Some(String::from_utf8_lossy(&reply).into_owned())
     };
     tokio::time::timeout(Duration::from_secs(2), exchange).await.ok().flatten()
@@ -448,7 +445,7 @@ mod tests {
             (status([true; 3], Some(1), behind), Some("1 of 3 replicas")),
         ];
         for (status, expected) in cases {
-            let reason = unhealthy_reason(&status, 3);
+            let reason = unhealthy_reason(&status, 3, false);
             match expected {
                 None => assert_eq!(reason, None),
                 Some(words) => assert!(reason.as_deref().is_some_and(|reason| reason.contains(words)), "{reason:?}"),

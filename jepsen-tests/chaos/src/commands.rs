@@ -5,9 +5,12 @@ use crate::{
     drive::{WorkloadInstance, check_workload},
     elle,
     error::Error,
+    experiment,
     faketime::ClockControl,
     fault::{Kind, Requirement},
-    history_file, namespace, run,
+    history_file,
+    load::FINAL_READER,
+    namespace, run,
 };
 use std::{path::Path, process::ExitCode};
 
@@ -16,7 +19,10 @@ const NO_FINAL_READS: &str =
 
 pub fn run(cli: Cli) -> Result<ExitCode, Error> {
     match cli.command {
-        Command::Run(arguments) => run::run(&arguments),
+        Command::Run(arguments) => match &arguments.experiment {
+            Some(path) => experiment::run(path, &arguments),
+            None => run::run(&arguments),
+        },
         Command::Faults => {
             faults();
             Ok(ExitCode::SUCCESS)
@@ -76,7 +82,7 @@ fn check_history_file(path: &Path) -> Result<ExitCode, Error> {
         let instance =
             WorkloadInstance { name: name.to_owned(), prefix: format!("{prefix}{name}"), workload: workload.into() };
         let mut result = check_workload(&instance, &events).result;
-        let mut final_reads = events.iter().filter(|event| event.client == run::FINAL_READER);
+        let mut final_reads = events.iter().filter(|event| event.client == FINAL_READER);
         if !final_reads.any(|event| event.operation.table().starts_with(&instance.prefix)) {
             result.undecided.push(NO_FINAL_READS.to_owned());
             let possible =

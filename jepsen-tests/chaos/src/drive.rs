@@ -47,11 +47,9 @@ pub struct WorkloadInstance {
     pub workload: Arc<dyn Workload>,
 }
 
-/// The number of clients, and the rate and total amount of their work.
+/// The rate and the total amount of the clients' work.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Number of clients per workload.
-    pub clients: u64,
     /// Workload steps per second, in total across all clients.
     pub steps_per_second: u64,
     /// Maximum total number of steps, so that the history fits in memory.
@@ -66,27 +64,27 @@ pub struct Driver {
 
 /// Creates the workload client (`Session`) with the given number. Also used for the final reads after the faults have
 /// ended.
-pub fn session(number: u64, client: &Arc<dyn Client>, context: &Arc<RealContext>, history: &Arc<History>) -> Session {
-    Session { number, client: client.clone(), context: context.clone(), history: history.clone() }
+pub fn session(number: u64, client: Arc<dyn Client>, context: &Arc<RealContext>, history: &Arc<History>) -> Session {
+    Session { number, client, context: context.clone(), history: history.clone() }
 }
 
 impl Driver {
     pub fn start(
         instances: &[WorkloadInstance],
         pace: Pace,
-        client: &Arc<dyn Client>,
+        clients: &[Arc<dyn Client>],
         context: &Arc<RealContext>,
         history: &Arc<History>,
     ) -> Driver {
         let stop = watch::Sender::new(false);
         let is_full = Arc::new(AtomicBool::new(false));
         let steps_left = Arc::new(AtomicI64::new(pace.steps_max));
-        let mut clients = JoinSet::new();
-        let all = (pace.clients * instances.len() as u64).max(1);
+        let mut tasks = JoinSet::new();
+        let all = (clients.len() * instances.len()).max(1);
         let interval = Duration::from_secs_f64(all as f64 / pace.steps_per_second.max(1) as f64);
         for (index, instance) in instances.iter().enumerate() {
-            for number in 0..pace.clients {
-                let session = session(index as u64 * pace.clients + number, client, context, history);
+            for (number, client) in clients.iter().enumerate() {
+                let session = session((index * clients.len() + number) as u64, client.clone(), context, history);
                 let client_loop = ClientLoop {
                     workload: instance.workload.clone(),
                     session,
@@ -94,10 +92,10 @@ impl Driver {
                     steps_left: steps_left.clone(),
                     is_full: is_full.clone(),
                 };
-                clients.spawn(client_loop.run(stop.subscribe()));
+                tasks.spawn(client_loop.run(stop.subscribe()));
             }
         }
-        Driver { clients, stop, is_full }
+        Driver { clients: tasks, stop, is_full }
     }
 
     /// Returns whether the clients have stopped because the history reached its size limit.
@@ -105,9 +103,14 @@ impl Driver {
         self.is_full.load(Ordering::Relaxed)
     }
 
+    /// Lets no client begin another step.
+    pub fn stop(&self) {
+        self.stop.send_replace(true);
+    }
+
     /// Stops the clients, and waits until each has finished its current step.
     pub async fn finish(mut self) {
-        self.stop.send_replace(true);
+        self.stop();
         while self.clients.join_next().await.is_some() {}
     }
 }
@@ -121,21 +124,23 @@ struct ClientLoop {
 }
 
 impl ClientLoop {
-    async fn run(self, stop: watch::Receiver<bool>) {
-        let mut before = Instant::now();
-        while !*stop.borrow() {
+    async fn run(self, mut stop: watch::Receiver<bool>) {
+        // The start and each interval are random, so that the clients do not run in lockstep.
+        let jitter =
+            || Duration::from_micros(self.session.below(u64::try_from(self.interval.as_micros()).unwrap_or(0)));
+        let mut due = Instant::now() + jitter();
+        loop {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return,
+                () = tokio::time::sleep_until(due.into()) => {}
+            }
+            due = Instant::now() + self.interval / 2 + jitter();
             self.workload.run_step(&self.session).await;
             if self.steps_left.fetch_sub(1, Ordering::Relaxed) <= 0 {
                 self.is_full.store(true, Ordering::Relaxed);
                 return;
             }
-            // Add jitter to the interval, so that the clients do not run in lockstep.
-            let jitter =
-                Duration::from_micros(self.session.below(u64::try_from(self.interval.as_micros()).unwrap_or(0)));
-            let due = before + self.interval / 2 + jitter;
-            let early = due.saturating_duration_since(Instant::now());
-            tokio::time::sleep(early).await;
-            before = Instant::now();
         }
     }
 }

@@ -10,6 +10,9 @@ pub enum Error {
     /// A node or the cluster is in a state in which the run cannot continue.
     #[error("{0}")]
     Cluster(String),
+    /// A signal ended the run before its clients had anything to check.
+    #[error("interrupted")]
+    Interrupted,
     /// A local I/O operation failed.
     #[error("{action}: {source}")]
     Io { action: String, source: io::Error },

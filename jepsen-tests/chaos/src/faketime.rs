@@ -26,7 +26,8 @@ impl ClockError {
     /// Returns libfaketime's syntax for a process of this age. The library applies a speed to all the time since the
     /// process started, and keeps the last speed if none is given (`findings/libfaketime-keeps-a-removed-speed.sh`).
     fn setting(self, age_seconds: f64) -> String {
-        format!("{:+.0}s x{}", self.offset_seconds - (self.speed - 1.0) * age_seconds, self.speed)
+        let offset_ms = (1e3 * (self.offset_seconds - (self.speed - 1.0) * age_seconds)).round();
+        format!("{:+}s x{}", offset_ms / 1e3, self.speed)
     }
 }
 
@@ -79,7 +80,7 @@ mod tests {
     #[test]
     fn setting_for_an_old_process_changes_the_speed_without_a_jump_and_always_names_the_speed() {
         let setting = |offset_seconds, speed| ClockError { offset_seconds, speed }.setting(1_000.0);
-        let settings = [setting(0.0, 2.0), setting(0.0, 0.5), setting(-60.0, 1.0), setting(0.0, 1.0)];
-        assert_eq!(settings, ["-1000s x2", "+500s x0.5", "-60s x1", "+0s x1"]);
+        let settings = [setting(0.0, 2.0), setting(0.0, 0.5), setting(-0.25, 1.0), setting(0.0, 1.0)];
+        assert_eq!(settings, ["-1000s x2", "+500s x0.5", "-0.25s x1", "+0s x1"]);
     }
 }

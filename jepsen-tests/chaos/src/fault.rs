@@ -2,6 +2,7 @@
 //! effect.
 
 mod clock;
+mod command;
 mod corrupt;
 mod disk;
 mod kind;
@@ -12,7 +13,9 @@ mod power;
 mod process;
 mod resize;
 
+pub(crate) use command::run_command;
 pub use kind::{FaultName, Kind, Requirement};
+pub(crate) use resize::Resize;
 
 use crate::{cluster::Cluster, error::Error, rng::SharedRng};
 use stator_workloads::client::BoxFuture;
@@ -78,7 +81,7 @@ impl Target {
 }
 
 /// Formats node indexes for users, numbered from 1: `node 2`, `nodes 1 and 3`.
-fn format_nodes(indexes: &[usize]) -> String {
+pub(crate) fn format_nodes(indexes: &[usize]) -> String {
     let mut numbers: Vec<usize> = indexes.iter().map(|index| index + 1).collect();
     numbers.sort_unstable();
     let numbers: Vec<String> = numbers.iter().map(usize::to_string).collect();

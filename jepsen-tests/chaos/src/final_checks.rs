@@ -21,9 +21,8 @@ use std::{
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Undoes all faults that may still be active, and waits until the cluster is healthy.
-pub async fn heal_all(cluster: &mut Cluster) -> Result<(), Error> {
-    cluster.heal_network()?;
+/// Undoes all faults of processes, clocks and disks that may still be active, and waits until the cluster is healthy.
+pub async fn heal_nodes(cluster: &mut Cluster) -> Result<(), Error> {
     for node_index in cluster.members() {
         if cluster.plan.clocks {
             ClockControl::of(cluster.directory.path(), node_index).correct()?;
@@ -36,9 +35,14 @@ pub async fn heal_all(cluster: &mut Cluster) -> Result<(), Error> {
             process.signal(Signal::CONT).map_err(Error::io("signal a node"))?;
         }
     }
-    let dead: Vec<usize> =
-        cluster.members().into_iter().filter(|node_index| !cluster.nodes[*node_index].process.is_running()).collect();
-    cluster.start_all(&dead).await?;
+    for node_index in cluster.members() {
+        if !cluster.nodes[node_index].process.is_running() {
+            cluster.launch(node_index)?;
+        }
+    }
+    for node_index in cluster.members() {
+        cluster.wait_ready(node_index).await?;
+    }
     cluster.wait_healthy(HEALTHY_TIMEOUT).await
 }
 

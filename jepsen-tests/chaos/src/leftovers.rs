@@ -4,7 +4,7 @@
 //! time of each process that the run started. A process is only killed if both values match.
 
 use crate::{error::Error, namespace, process::start_time};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::{
     env,
     fs::{self, DirBuilder, OpenOptions},
@@ -28,7 +28,7 @@ impl RunDirectory {
     /// Cleans up after dead runs, then creates a directory for this process. Also returns messages that describe the
     /// cleanup.
     pub fn create() -> Result<(RunDirectory, Vec<String>), Error> {
-        RunDirectory::create_in(&env::temp_dir().join(format!("stator-chaos-{}", namespace::user())))
+        RunDirectory::create_in(&root())
     }
 
     fn create_in(root: &Path) -> Result<(RunDirectory, Vec<String>), Error> {
@@ -40,7 +40,7 @@ impl RunDirectory {
                 root.display()
             )));
         }
-        let messages = clean(root);
+        let messages = clean(root, |harness| !is_alive(harness));
         let own = std::process::id();
         let path = root.join(format!("{PREFIX}{own}-{}", start_time(own).unwrap_or(0)));
         // The directory of a second run in the same process, as in tests, gets a numeric suffix.
@@ -82,16 +82,30 @@ impl Drop for RunDirectory {
     }
 }
 
-fn clean(root: &Path) -> Vec<String> {
-    let entries = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
-    entries.filter_map(|path| clean_one(&path)).collect()
+fn root() -> PathBuf {
+    env::temp_dir().join(format!("stator-chaos-{}", namespace::user()))
 }
 
-fn clean_one(directory: &Path) -> Option<String> {
+/// Kills the nodes of this process and removes their files, for an exit that runs no destructors.
+pub fn remove_own() {
+    // A node can still create a file while it dies, which makes the removal fail.
+    for _ in 0..3 {
+        clean(&root(), |(pid, _)| pid == std::process::id());
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+}
+
+/// Cleans up after the runs for whose harness process `has_ended` is true.
+fn clean(root: &Path, has_ended: fn((u32, u64)) -> bool) -> Vec<String> {
+    let entries = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.filter_map(|path| clean_one(&path, has_ended)).collect()
+}
+
+fn clean_one(directory: &Path, has_ended: fn((u32, u64)) -> bool) -> Option<String> {
     let name = directory.file_name()?.to_str()?;
     let (pid, start) = name.strip_prefix(PREFIX)?.split_once('-')?;
     let harness = (pid.parse().ok()?, start.split('.').next()?.parse().ok()?);
-    if is_alive(harness) {
+    if !has_ended(harness) {
         return None;
     }
     let recorded = fs::read_to_string(directory.join(PROCESSES)).unwrap_or_default();
@@ -101,7 +115,7 @@ fn clean_one(directory: &Path) -> Option<String> {
     for (pid, _) in &alive {
         if let Some(pid) = i32::try_from(*pid).ok().and_then(Pid::from_raw) {
             // Ignore a failure to kill the process, because it may have just exited.
-            let _ = kill_process(pid, Signal::KILL);
+            let _ = kill_process_group(pid, Signal::KILL).or_else(|_| kill_process(pid, Signal::KILL));
         }
     }
     let removed = !directory.join(KEPT).exists() && fs::remove_dir_all(directory).is_ok();

@@ -8,6 +8,7 @@ use std::{
 
 /// Number of trailing log lines that an error message includes.
 pub const LOG_TAIL_LINES: usize = 12;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the start time of a process, in clock ticks since boot. Together with the PID, it identifies the process
 /// until the next reboot.
@@ -17,9 +18,19 @@ pub fn start_time(pid: u32) -> Option<u64> {
 
 /// Returns the time since a process started, in seconds.
 pub fn age_seconds(pid: u32) -> Option<f64> {
-    const TICKS_PER_SECOND: f64 = 100.0;
     let uptime: f64 = fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.parse().ok()?;
     Some(uptime - start_time(pid)? as f64 / TICKS_PER_SECOND)
+}
+
+/// Returns the CPU time that this process has used.
+pub fn own_cpu_seconds() -> f64 {
+    let ticks = [14, 15].into_iter().filter_map(|field| stat_field(std::process::id(), field)?.parse::<f64>().ok());
+    ticks.sum::<f64>() / TICKS_PER_SECOND
+}
+
+/// Returns whether a process has loaded a shared library whose path contains `name`.
+pub fn has_loaded(pid: u32, name: &str) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/maps")).is_ok_and(|maps| maps.contains(name))
 }
 
 /// Returns the one-letter state of a process. `T` means stopped by a signal.

@@ -89,8 +89,9 @@ pub struct Visualization {
     pub html: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Ending {
+    #[default]
     AsPlanned,
     /// The run was interrupted with Ctrl-C.
     Interrupted,
@@ -99,7 +100,7 @@ pub enum Ending {
 }
 
 /// All data collected during a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RunRecord {
     /// The command line that repeats this run.
     pub command: String,

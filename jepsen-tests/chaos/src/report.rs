@@ -17,8 +17,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// Maximum number of reasons that are printed for one check.
+const REASONS_MAX: usize = 10;
+
 /// Replaces the characters that are special in HTML with entities.
-fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -32,7 +35,7 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-const STYLE: &str = "
+pub(crate) const STYLE: &str = "
 :root { color-scheme: light dark; --ink: #1b1f24; --paper: #fff; --faint: #6a737d; --line: #d8dee4; --soft: #f4f6f8;
   --good: #1a7f37; --bad: #c3222f; --warning: #9a6700; }
 @media (prefers-color-scheme: dark) { :root { --ink: #e6edf3; --paper: #0d1117; --faint: #8b949e; --line: #30363d;
@@ -46,7 +49,7 @@ table { border-collapse: collapse; width: 100%; font-size: .9rem; } td, th { tex
 .verdict { font-weight: 600; } code, pre { font: 13px/1.45 ui-monospace, monospace; }
 pre { background: var(--soft); padding: .8rem; overflow-x: auto; white-space: pre-wrap; overflow-wrap: anywhere; }
 .faint { color: var(--faint); } svg { width: 100%; height: auto; background: var(--soft); }
-svg text { font: 11px system-ui, sans-serif; fill: var(--ink); } li { margin: .2rem 0; }
+svg[role=img] text { font: 11px system-ui, sans-serif; fill: var(--ink); } li { margin: .2rem 0; }
 ";
 
 /// Writes the report to `path`, and Porcupine's pictures next to it.
@@ -89,7 +92,7 @@ fn html(record: &RunRecord, path: &Path) -> String {
     page
 }
 
-fn class(verdict: Verdict) -> &'static str {
+pub(crate) fn class(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Valid => "valid",
         Verdict::Unknown => "unknown",
@@ -250,6 +253,16 @@ fn final_checks_section(page: &mut String, record: &RunRecord) {
     let _ = write!(page, "<details><summary>{} partitions were compared</summary>", results.replicas.len());
     list(page, &results.replicas);
     page.push_str("</details>\n");
+}
+
+pub fn print_checks(checks: &[Check]) {
+    for check in checks {
+        println!("{:<8} {}", check.verdict.to_string(), check.name);
+        check.reasons.iter().take(REASONS_MAX).for_each(|reason| println!("         {reason}"));
+        if check.reasons.len() > REASONS_MAX {
+            println!("         and {} more, which the report lists", check.reasons.len() - REASONS_MAX);
+        }
+    }
 }
 
 /// Formats a fault and its impact on availability as one line of plain text.

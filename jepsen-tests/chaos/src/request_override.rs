@@ -24,14 +24,14 @@ pub(crate) struct RequestOverride {
 /// How a request names its operation: by the `x-amz-target` header, by HTTP method and path, or in IAM's form.
 #[derive(Clone, Debug)]
 enum Route {
-    Target(&'static str),
+    Target(String),
     Path { method: &'static str, path: String },
     IamForm,
 }
 
 impl RequestOverride {
-    pub fn with_target(target: &'static str, body: &Json) -> RequestOverride {
-        RequestOverride { route: Route::Target(target), body: body.to_string(), reply: Arc::default() }
+    pub fn with_target(target: impl Into<String>, body: &Json) -> RequestOverride {
+        RequestOverride { route: Route::Target(target.into()), body: body.to_string(), reply: Arc::default() }
     }
 
     /// Creates an override for a Lambda API request. A null `body` sends an empty body.
@@ -71,7 +71,7 @@ impl Intercept for RequestOverride {
     ) -> Result<(), BoxError> {
         let request = context.request_mut();
         match &self.route {
-            Route::Target(target) => _ = request.headers_mut().insert("x-amz-target", *target),
+            Route::Target(target) => _ = request.headers_mut().insert("x-amz-target", target.clone()),
             Route::Path { method, path } => {
                 config.interceptor_state().store_put(SigningName::from_static("lambda"));
                 request.headers_mut().remove("x-amz-target");

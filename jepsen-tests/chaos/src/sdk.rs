@@ -42,14 +42,15 @@ pub struct SdkClient {
 }
 
 impl SdkClient {
-    pub fn new(endpoints: Endpoints, key: &AccessKey, region: &'static str) -> SdkClient {
+    pub fn new(endpoints: Endpoints, key: &AccessKey, region: &str) -> SdkClient {
         let timeouts =
             TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).operation_timeout(REQUEST_TIMEOUT).build();
         let config = aws_sdk_dynamodb::Config::builder()
             .behavior_version(BehaviorVersion::latest())
-            .region(Region::new(region))
+            .region(Region::new(region.to_owned()))
             .credentials_provider(Credentials::new(key.id.clone(), key.secret.clone(), None, None, "chaos"))
-            .endpoint_url("http://stator")
+            // The load balancer chooses the node. This is the Host header, which some servers check.
+            .endpoint_url(format!("http://{}", endpoints.next().as_str()))
             .retry_config(RetryConfig::disabled())
             .timeout_config(timeouts)
             // Round-robin, so that the faults also hit forwarded commands.

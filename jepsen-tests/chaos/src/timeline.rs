@@ -46,7 +46,7 @@ pub fn seconds(events: &[Event]) -> Vec<Second> {
 }
 
 /// Returns the given percentile of sorted values, or 0 if there are none.
-fn quantile(sorted: &[u64], percent: usize) -> u64 {
+pub fn quantile(sorted: &[u64], percent: usize) -> u64 {
     let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(rank).copied().unwrap_or(0)
 }

@@ -124,7 +124,7 @@ impl SdkClient {
     }
 
     /// Sends a Lambda API request, and returns the JSON body of a successful reply.
-    async fn lambda(&self, method: &'static str, path: &str, body: &Json) -> Result<Json, Failure> {
+    pub(crate) async fn lambda(&self, method: &'static str, path: &str, body: &Json) -> Result<Json, Failure> {
         let interceptor = RequestOverride::with_path(method, path, body);
         let mut reply = Json::Null;
         let outcome =

@@ -1,7 +1,7 @@
 //! Computes the verdict of a run. A run that did not test anything gets the verdict "unknown", not "valid".
 
 use crate::record::{Ending, FinalChecks, RunRecord};
-use std::fmt;
+use std::{fmt, process::ExitCode};
 
 /// Minimum share of successful operations, per thousand. Below it, the verdict is unknown.
 const SUCCEEDED_PER_MILLE_MIN: u64 = 10;
@@ -11,6 +11,16 @@ pub enum Verdict {
     Valid,
     Unknown,
     Invalid,
+}
+
+impl Verdict {
+    pub fn exit_code(self) -> ExitCode {
+        ExitCode::from(match self {
+            Verdict::Valid => 0,
+            Verdict::Unknown => 3,
+            Verdict::Invalid => 4,
+        })
+    }
 }
 
 impl fmt::Display for Verdict {

@@ -132,7 +132,7 @@ impl Session {
     }
 
     /// Reads all pages of a Scan or Query. Reads are strongly consistent, except on a global index.
-    pub(crate) async fn read_pages(&self, table: &str, of: PageSource) -> Result<BTreeSet<Item>, Failure> {
+    pub async fn read_pages(&self, table: &str, of: PageSource) -> Result<BTreeSet<Item>, Failure> {
         let consistency = match of {
             PageSource::Index { .. } => Consistency::Eventual,
             PageSource::Scan | PageSource::Query { .. } => Consistency::Strong,

@@ -1,9 +1,12 @@
 //! Network partitions, delay and packet loss between nodes, with either proxies or network namespaces.
 
-use super::{Cluster, NODES_MAX};
+use super::Cluster;
 use crate::error::Error;
-use stator_links::{Endpoint, FaultStats, Links, Rule};
+use stator_links::{Endpoint, Rule};
 use std::{collections::BTreeMap, time::Duration};
+
+/// More than a long run adds to one cluster.
+const PROXIES_PER_REGION: usize = 1_000_000;
 
 /// A network fault that can be applied to pairs of nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,13 +29,26 @@ impl NetworkFault {
     }
 }
 
+/// Returns the number by which the proxies know the node at `index` of a region.
+pub fn proxy_number(region_index: usize, index: usize) -> usize {
+    region_index * PROXIES_PER_REGION + index
+}
+
 impl Cluster {
+    pub(super) fn proxy_number(&self, index: usize) -> usize {
+        proxy_number(self.plan.region_index, index)
+    }
+
+    fn endpoint(&self, index: usize) -> Endpoint {
+        Endpoint::Node(self.proxy_number(index))
+    }
+
     /// Applies a fault to the traffic from the first to the second node of each pair. With proxies, it replaces any
     /// earlier fault.
     pub fn network_fault(&mut self, network_fault: NetworkFault, pairs: &[(usize, usize)]) -> Result<(), Error> {
         let Some(bridge) = &mut self.bridge else {
             let pairs =
-                pairs.iter().map(|(from, to)| ((Endpoint::Node(*from), Endpoint::Node(*to)), network_fault.rule()));
+                pairs.iter().map(|(from, to)| ((self.endpoint(*from), self.endpoint(*to)), network_fault.rule()));
             self.links.set_rules(pairs.collect());
             return Ok(());
         };
@@ -48,26 +64,21 @@ impl Cluster {
 
     /// Applies a fault to all traffic between this region and the other one, replacing any earlier fault.
     pub fn inject_between_regions(&mut self, fault: NetworkFault) {
-        let nodes = (0..NODES_MAX).map(Endpoint::Node);
-        let pairs = nodes.flat_map(|node| [(node, Endpoint::External), (Endpoint::External, node)]);
-        let rules: BTreeMap<_, _> = pairs.map(|pair| (pair, fault.rule())).collect();
-        // Set the fault rules on the proxies of both regions, because each region's proxies only carry the connections
-        // that the other region opens to it.
-        self.all_links().for_each(|links| links.set_rules(rules.clone()));
-    }
-
-    fn all_links(&self) -> impl Iterator<Item = &Links> {
-        [&self.links].into_iter().chain(&self.remote_links)
+        let is_own = |number: &usize| number / PROXIES_PER_REGION == self.plan.region_index;
+        let (own, others): (Vec<usize>, Vec<usize>) = self.links.nodes().into_iter().partition(is_own);
+        let pairs = own.iter().flat_map(|one| others.iter().flat_map(move |other| [(*one, *other), (*other, *one)]));
+        let rules = pairs.map(|(from, to)| ((Endpoint::Node(from), Endpoint::Node(to)), fault.rule()));
+        self.links.set_rules(rules.collect());
     }
 
     /// Drops all replies from the node at `index` to clients.
     pub fn lose_replies(&self, index: usize) {
         let rule = Rule { blocked: true, ..Rule::default() };
-        self.links.set_rules(BTreeMap::from([((Endpoint::Node(index), Endpoint::Clients), rule)]));
+        self.links.set_rules(BTreeMap::from([((self.endpoint(index), Endpoint::Clients), rule)]));
     }
 
     pub fn heal_network(&mut self) -> Result<(), Error> {
-        self.all_links().for_each(Links::heal);
+        self.links.heal();
         self.bridge.as_mut().map_or(Ok(()), |bridge| bridge.heal())
     }
 
@@ -77,13 +88,12 @@ impl Cluster {
             let drops = bridge.take_drops();
             return (drops > 0 || bridge.has_netem()).then(|| format!("{drops} packets dropped"));
         }
-        let effects: Vec<FaultStats> = self.all_links().map(Links::take_stats).collect();
-        let sum = |count: fn(&FaultStats) -> u64| effects.iter().map(count).sum::<u64>();
+        let stats = self.links.take_stats();
         let parts = [
-            (sum(|effect| effect.held_bytes), "bytes held back"),
-            (sum(|effect| effect.blocked_connections), "connections blocked"),
-            (sum(|effect| effect.lost_chunks), "chunks lost and retransmitted"),
-            (sum(|effect| effect.delayed_chunks), "chunks delayed"),
+            (stats.held_bytes, "bytes held back"),
+            (stats.blocked_connections, "connections blocked"),
+            (stats.lost_chunks, "chunks lost and retransmitted"),
+            (stats.delayed_chunks, "chunks delayed"),
         ];
         let descriptions: Vec<String> =
             parts.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}")).collect();

@@ -3,6 +3,7 @@
 use super::{
     Fault, Target,
     clock::Clock,
+    command::Command,
     corrupt::Corrupt,
     disk::Disk,
     membership::{Join, Remove},
@@ -32,6 +33,8 @@ pub enum Requirement {
     Delay,
     /// A second cluster, linked with the first.
     Regions,
+    /// The option `--inject`.
+    Command,
 }
 
 /// A kind of fault that can be named on the command line.
@@ -69,10 +72,11 @@ pub enum Kind {
     Split,
     Merge,
     Move,
+    Command,
 }
 
 /// All faults, each with its command-line name and description.
-const ALL: [(Kind, &str, &str); 32] = [
+const ALL: [(Kind, &str, &str); 33] = [
     (Kind::Kill, "kill", "kill -9 one node, then restart it"),
     (Kind::KillLeader, "kill-leader", "kill and restart the node that leads the most partitions"),
     (Kind::KillMinority, "kill-minority", "kill and restart a minority of the nodes"),
@@ -105,6 +109,7 @@ const ALL: [(Kind, &str, &str); 32] = [
     (Kind::Split, "split", "split partitions of the workloads' tables and indexes, one after another"),
     (Kind::Merge, "merge", "merge partitions of the workloads' tables (needs a table without a stream)"),
     (Kind::Move, "move", "add a node, wait until replicas have moved to it, then drain it"),
+    (Kind::Command, "command", "run the shell command of --inject, and later that of --heal"),
 ];
 
 impl Kind {
@@ -132,6 +137,7 @@ impl Kind {
             Kind::LostReply => Some(Requirement::ProxiedClients),
             Kind::Delay => Some(Requirement::Delay),
             Kind::PartitionRegions | Kind::SlowRegions => Some(Requirement::Regions),
+            Kind::Command => Some(Requirement::Command),
             _ => Some(Requirement::OwnNodes),
         }
     }
@@ -170,6 +176,7 @@ impl Kind {
             Kind::Split => Box::new(Resize::split()),
             Kind::Merge => Box::new(Resize::merge()),
             Kind::Move => Box::new(Join::until_filled()),
+            Kind::Command => Box::new(Command::default()),
         }
     }
 }
@@ -190,9 +197,9 @@ impl FaultName {
         }
     }
 
-    /// Returns whether the fault only affects traffic between the database and its clients.
-    pub fn is_client_side(self) -> bool {
-        self.first == Kind::LostReply && self.second.is_none()
+    /// Returns whether the fault works with a database that is already running.
+    pub fn needs_only_an_endpoint(self) -> bool {
+        matches!(self.first, Kind::LostReply | Kind::Command) && self.second.is_none()
     }
 
     /// Returns whether the fault only kills or pauses processes, and so works with any database.

@@ -26,8 +26,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs `stator tables split` or `stator tables merge` repeatedly, until it is healed. A fault that is combined with it
 /// therefore hits a random step of the protocol.
-pub(super) struct Resize {
+pub(crate) struct Resize {
     is_merge: bool,
+    is_shared: bool,
     commands: Option<Arc<Commands>>,
     task: Option<JoinHandle<()>>,
 }
@@ -38,6 +39,7 @@ struct Commands {
     nodes: Vec<PathBuf>,
     /// The tables, each with the name of one of its global indexes or an empty string.
     subjects: Vec<(String, String)>,
+    is_shared: bool,
     rng: SharedRng,
     splits: AtomicU64,
     merges: AtomicU64,
@@ -45,11 +47,30 @@ struct Commands {
 
 impl Resize {
     pub fn split() -> Resize {
-        Resize { is_merge: false, commands: None, task: None }
+        Resize { is_merge: false, is_shared: false, commands: None, task: None }
     }
 
     pub fn merge() -> Resize {
-        Resize { is_merge: true, commands: None, task: None }
+        Resize { is_merge: true, is_shared: false, commands: None, task: None }
+    }
+
+    /// Splits the partitions that the regions of a strongly consistent global table share.
+    pub fn split_shared() -> Resize {
+        Resize { is_merge: false, is_shared: true, commands: None, task: None }
+    }
+
+    /// Sends commands until this fault is healed or dropped. The arguments are the fields of [`Commands`].
+    pub fn start(&mut self, program: PathBuf, nodes: Vec<PathBuf>, subjects: Vec<(String, String)>, seed: u64) {
+        let (is_shared, rng, (splits, merges)) = (self.is_shared, SharedRng::new(seed), Default::default());
+        let commands = Arc::new(Commands { program, nodes, subjects, is_shared, rng, splits, merges });
+        self.commands = Some(commands.clone());
+        let is_merge = self.is_merge;
+        self.task = Some(tokio::spawn(async move {
+            loop {
+                commands.resize_one(is_merge).await;
+                tokio::time::sleep(COMMAND_INTERVAL).await;
+            }
+        }));
     }
 }
 
@@ -58,9 +79,10 @@ impl Commands {
     /// partition, is replaced by a split, which a later merge may undo.
     async fn resize_one(&self, is_merge: bool) {
         let Some((table, index)) = self.rng.pick(&self.subjects) else { return };
+        let scope: &[&str] = if self.is_shared { &["--shared"] } else { &["--index", index] };
         if is_merge && self.run(&["merge", table]).await {
             self.merges.fetch_add(1, Ordering::Relaxed);
-        } else if self.run(&["split", table, "--index", index]).await {
+        } else if self.run(&[&["split", table], scope].concat()).await {
             self.splits.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -94,22 +116,9 @@ impl Fault for Resize {
     fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
-            let commands = Arc::new(Commands {
-                program: cluster.plan.program.clone(),
-                nodes: cluster.members().into_iter().map(|index| cluster.nodes[index].data.clone()).collect(),
-                subjects: subjects(&cluster.status().unwrap_or_default()),
-                rng: SharedRng::new(rng.below(u64::MAX)),
-                splits: AtomicU64::new(0),
-                merges: AtomicU64::new(0),
-            });
-            self.commands = Some(commands.clone());
-            let is_merge = self.is_merge;
-            self.task = Some(tokio::spawn(async move {
-                loop {
-                    commands.resize_one(is_merge).await;
-                    tokio::time::sleep(COMMAND_INTERVAL).await;
-                }
-            }));
+            let nodes = cluster.members().into_iter().map(|index| cluster.nodes[index].data.clone()).collect();
+            let subjects = subjects(&cluster.status().unwrap_or_default());
+            self.start(cluster.plan.program.clone(), nodes, subjects, rng.below(u64::MAX));
             Ok(())
         })
     }
@@ -129,8 +138,9 @@ impl Fault for Resize {
     fn evidence(&self) -> Option<String> {
         let commands = self.commands.as_ref()?;
         let (splits, merges) = (commands.splits.load(Ordering::Relaxed), commands.merges.load(Ordering::Relaxed));
+        let scope = if self.is_shared { " of shared partitions" } else { "" };
         (if self.is_merge { merges } else { splits } > 0)
-            .then(|| format!("{splits} splits and {merges} merges finished"))
+            .then(|| format!("{splits} splits and {merges} merges{scope} finished"))
     }
 }
 
