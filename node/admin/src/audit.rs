@@ -79,6 +79,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         "AddRegion" => {
             of(body, |call: calls::AddRegionRequest| json!({ "address": call.address, "withKeys": call.with_keys }))
         }
+        "DetachTable" => of(body, |call: calls::DetachTableRequest| json!({ "tableName": call.table })),
         "RemoveRegion" => of(body, |call: calls::RemoveRegionRequest| json!({ "region": call.name })),
         "AccelerateTable" => of(body, accelerate_table),
         "SetReplicaCount" => of(body, set_replica_count),

@@ -153,6 +153,7 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
             .push(format!("the audit log of node {node} is not being written: check the node's disk and server log"));
     }
     warnings.extend(streams::quota_warning(node, &stream_quota::usage(&admin.node), &admin.node.catalog()));
+    warnings.extend(admin.links.strong_tables().into_iter().flat_map(|tables| tables.warnings()));
     warnings.extend(disk::warnings(node, &stator_cluster::disk::status(&admin.node), &admin.node.catalog()));
     let refusal = admin.runner.known_sandbox_error().map(|refusal| refusal.to_string());
     warnings.extend(refusal.map(|text| text.replacen("this node", &format!("node {node}"), 1)));

@@ -32,6 +32,7 @@ mod token;
 mod unrestricted;
 mod verdict;
 mod work;
+mod zones;
 
 pub use admission::JoinPolicy;
 pub use ca::{cluster_name, new_authority, signing_authority};
@@ -65,22 +66,22 @@ use stator_functions::Runner;
 use stator_gateway::IsolationDeadline;
 use stator_global_tables_service::{
     Links,
-    admin::{conflicts, list_regions, remove_region},
+    admin::{conflicts, detach_table, list_regions, remove_region},
 };
 use stator_item::{NodeId, TableId};
 use stator_logs_service::Logs;
 use stator_proto::admin::{
     AccelerateTableReply, AccelerateTableRequest, AddRegionReply, AddRegionRequest, ClearAttributeListsReply,
     ClearAttributeListsRequest, CreateKeyReply, CreateKeyRequest, DeleteKeyReply, DeleteKeyRequest, DescribeCaReply,
-    DescribeCaRequest, Digest, DigestsReply, DigestsRequest, DisableKeyReply, DisableKeyRequest, DiscoverReply,
-    DiscoverRequest, DropStreamsReply, DropStreamsRequest, FindLogsReply, FindLogsRequest, HoldNodesReply,
-    HoldNodesRequest, InsightsReply, InsightsRequest, JoinSecretReply, JoinSecretRequest, ListConflictsReply,
-    ListConflictsRequest, ListJoinSecretsReply, ListJoinSecretsRequest, ListKeysReply, ListKeysRequest, ListNodesReply,
-    ListNodesRequest, ListRegionsReply, ListRegionsRequest, ListTablesReply, ListTablesRequest, MergeTableRequest,
-    ReadExportRequest, RegionSecretReply, RegionSecretRequest, RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply,
-    RemoveRegionRequest, RevokeJoinSecretReply, RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest,
-    SetReplicaCountReply, SetReplicaCountRequest, SplitTableRequest, StartExportReply, StartExportRequest, StatusReply,
-    StatusRequest, TailRequest, admin_server,
+    DescribeCaRequest, DetachTableReply, DetachTableRequest, Digest, DigestsReply, DigestsRequest, DisableKeyReply,
+    DisableKeyRequest, DiscoverReply, DiscoverRequest, DropStreamsReply, DropStreamsRequest, FindLogsReply,
+    FindLogsRequest, HoldNodesReply, HoldNodesRequest, InsightsReply, InsightsRequest, JoinSecretReply,
+    JoinSecretRequest, ListConflictsReply, ListConflictsRequest, ListJoinSecretsReply, ListJoinSecretsRequest,
+    ListKeysReply, ListKeysRequest, ListNodesReply, ListNodesRequest, ListRegionsReply, ListRegionsRequest,
+    ListTablesReply, ListTablesRequest, MergeTableRequest, ReadExportRequest, RegionSecretReply, RegionSecretRequest,
+    RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest, RevokeJoinSecretReply,
+    RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, SetReplicaCountReply, SetReplicaCountRequest,
+    SplitTableRequest, StartExportReply, StartExportRequest, StatusReply, StatusRequest, TailRequest, admin_server,
 };
 use stator_storage::RocksRows;
 use std::{
@@ -211,6 +212,12 @@ impl admin_server::Admin for Administration {
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> RpcResult<RemoveNodeReply> {
         let id = NodeId(request.into_inner().id);
         let replicas_lost = groups_count(&self.node.catalog(), id) as u64;
+        // The region's only node is never removed, so it must stay in the shared clusters too.
+        if let Some(tables) = self.links.strong_tables().filter(|_| self.node.catalog().joined_nodes().count() > 1) {
+            tables.remove_members(|node| node == id).await.map_err(|reason| {
+                Status::failed_precondition(format!("strongly consistent global tables need node {id}: {reason}"))
+            })?;
+        }
         decommission(&self.node, id, self.node.deadline(CATALOG_TIMEOUT))
             .await
             .map_err(|error| change_error_status(&error))?;
@@ -288,6 +295,11 @@ impl admin_server::Admin for Administration {
 
     async fn list_regions(&self, _request: Request<ListRegionsRequest>) -> RpcResult<ListRegionsReply> {
         list_regions(&self.links).await.map(Response::new)
+    }
+
+    async fn detach_table(&self, request: Request<DetachTableRequest>) -> RpcResult<DetachTableReply> {
+        detach_table(&self.links, &request.into_inner().table).await?;
+        Ok(Response::new(DetachTableReply {}))
     }
 
     async fn remove_region(&self, request: Request<RemoveRegionRequest>) -> RpcResult<RemoveRegionReply> {

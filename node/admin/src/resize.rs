@@ -41,22 +41,37 @@ const PREPARATIONS_MAX: usize = 16;
 pub(super) type Replies = BoxStream<'static, Result<ResizeProgress, Status>>;
 
 pub(super) async fn split(admin: &Administration, request: SplitTableRequest) -> Result<Replies, Status> {
-    let catalog = newest_catalog(&admin.node).await;
-    let subject = Subject::find(&catalog, &request.table, &request.index)?;
+    let (mut node, mut catalog) = (admin.node.clone(), newest_catalog(&admin.node).await);
+    let mut subject = Subject::find(&catalog, &request.table, &request.index)?;
+    if request.is_shared {
+        let tables =
+            admin.links.strong_tables().ok_or_else(|| Status::unavailable("the node is starting: try again"))?;
+        let (member, name) = tables.shared_table(subject.id).map_err(|reason| {
+            Status::failed_precondition(format!("{} has no shared partitions: {reason}", subject.name))
+        })?;
+        (catalog, node) = (newest_catalog(&member).await, member);
+        subject = Subject::find(&catalog, &name, "")?;
+        subject.name = format!("the shared table of {}", request.table);
+    }
     let goal = Goal::split(&catalog, &subject, request.selection)?;
-    start(admin, &catalog, subject, goal)
+    start((admin, node), &catalog, subject, goal)
 }
 
 pub(super) async fn merge(admin: &Administration, request: MergeTableRequest) -> Result<Replies, Status> {
     let catalog = newest_catalog(&admin.node).await;
     let subject = Subject::find(&catalog, &request.table, &request.index)?;
     let goal = Goal::merge(&catalog, &subject, request.selection, follows_capacity(&admin.node))?;
-    start(admin, &catalog, subject, goal)
+    start((admin, admin.node.clone()), &catalog, subject, goal)
 }
 
-fn start(admin: &Administration, catalog: &Catalog, subject: Subject, goal: Goal) -> Result<Replies, Status> {
+fn start(
+    (admin, node): (&Administration, Arc<Node>),
+    catalog: &Catalog,
+    subject: Subject,
+    goal: Goal,
+) -> Result<Replies, Status> {
     let (progress, messages) = mpsc::channel(0);
-    let mut call = ResizeCall { node: admin.node.clone(), subject, progress };
+    let mut call = ResizeCall { node, subject, progress };
     // Check the first step before the stream starts, because the audit log records only the status of the call's start.
     let sources = goal.sources(catalog, &call.subject)?;
     if !sources.is_empty() && !sources.iter().any(|source| has_plan(catalog, source.id)) {
@@ -129,7 +144,7 @@ impl ResizeCall {
                 let Some(cut) = source.span.middle() else { return Ok(false) };
                 (ResizeChange::PlanSplit { partition: source.id, epoch: source.epoch, cut }, "split")
             }
-            [left, right] => match move_towards(right, left) {
+            [left, right] => match move_towards(catalog, right, left) {
                 None => (ResizeChange::PlanMerge { left: left.id, right: right.id }, "merge"),
                 Some(proposal) => {
                     self.report(format!("moving partition {} to the nodes of partition {}", right.id, left.id)).await;

@@ -49,7 +49,7 @@ fn notices(admin: &Administration, catalog: &Catalog) -> Vec<String> {
     let notices =
         iam.filter(|_| admin.notices.policies_are_enforced).chain(plain_backups_notice(catalog)).chain(backups);
     let listener = missing_listener_notice(catalog).filter(|_| !admin.notices.has_public_listener);
-    let notices = notices.chain(crate::streams::notice(&admin.archive, catalog));
+    let notices = notices.chain(crate::streams::notice(&admin.archive, catalog)).chain(crate::zones::notice(catalog));
     let notices = notices.chain(stator_faults_service::admin::notices(catalog, now_ms));
     notices.chain(stator_acm_service::status::notices(catalog, now_ms)).chain(listener).collect()
 }
@@ -163,6 +163,7 @@ impl Administration {
         warnings.extend(self.links.warnings(catalog));
         warnings.extend(failed_replicas(catalog));
         warnings.extend(crate::replica_counts::warnings(catalog));
+        warnings.extend(crate::zones::warnings(catalog));
         warnings.extend(stator_acm_service::status::warnings(catalog, self.environment.clock.wall_ms()));
         warnings.extend(cluster_backup::warnings(catalog, self.environment.clock.wall_ms()));
         warnings

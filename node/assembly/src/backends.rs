@@ -73,6 +73,8 @@ impl Backends {
 
 /// The parts of a node that the services' background jobs use.
 pub struct JobBackends {
+    /// The client for writes to users' tables, which may be strongly consistent global tables.
+    pub partition_client: Arc<dyn PartitionClient>,
     pub network: Arc<dyn Network>,
     pub invoker: Arc<dyn Invoker>,
     /// The log group for the errors of imports.

@@ -157,6 +157,7 @@ const FAULTS: ServiceDefinition =
     ServiceDefinition { register_sections: Some(stator_faults_service::state::register), ..EMPTY };
 
 const GLOBAL_TABLES: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_global_tables_service::strong::state::register),
     start_jobs: Some(|on| {
         let (settings, faults) = (&on.settings.global_tables, on.backends.faults.clone());
         stator_global_tables_service::start_jobs(on.jobs, settings, faults, on.registry);
@@ -236,9 +237,10 @@ const OBJECT_EVENTS: ServiceDefinition = ServiceDefinition {
 const LAMBDA: ServiceDefinition = ServiceDefinition {
     register_sections: Some(stator_lambda_model::state::register),
     start_jobs: Some(|on| {
-        let (invoker, buckets) = (on.backends.invoker.clone(), on.backends.archive.buckets.clone());
-        let (settings, faults) = (&on.settings.lambda, on.backends.faults.clone());
-        stator_lambda_service::start_jobs(on.jobs, on.messaging, settings, invoker, buckets, faults, on.registry);
+        let destinations = (on.backends.partition_client.clone(), on.backends.archive.buckets.clone());
+        let (settings, invoker, faults) =
+            (&on.settings.lambda, on.backends.invoker.clone(), on.backends.faults.clone());
+        stator_lambda_service::start_jobs(on.jobs, on.messaging, settings, invoker, destinations, faults, on.registry);
     }),
     add_handler: Some(|all, on| all.with(Arc::new(Lambda(on.functions.clone())))),
     ..EMPTY

@@ -6,6 +6,7 @@ use crate::{
     discards::DiscardsFile,
     encryption::{Rewriter, RewriterDeps, UnlockedKeys},
     error::ServerError,
+    flush::{flush, flush_periodically},
     functions::{self, NodeFunctions},
     incarnations::RollbackGuard,
     listeners::{Listeners, serve},
@@ -14,6 +15,7 @@ use crate::{
     open_files::OpenFiles,
     rebuild, reload, runtimes,
     settings::accelerator::start_cache,
+    shared_clusters::SharedClusters,
     shutdown::{Signals, failed, removal},
     sockets::{Sockets, accelerator},
     waiting::StartupResponder,
@@ -31,7 +33,7 @@ use stator_assembly::{JobBackends, Workflows};
 use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps, admin::text};
 use stator_dynamodb_service::tail::TailDeps;
-use stator_environment::{DiskError, Environment, Rows};
+use stator_environment::{Environment, Rows};
 use stator_faults_service::{Faults, admin::FaultCalls};
 use stator_gateway::{Authentication, PublicEndpoint, Tls};
 use stator_global_tables_service::Links;
@@ -52,10 +54,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Interval between calls of [`RocksRows::maintain`]. Its flushes let the Raft log be purged and keep restarts short.
-const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long shutdown waits for in-flight calls from other nodes.
-const NETWORK_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const NETWORK_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node that has started and is serving requests.
 pub struct RunningNode {
@@ -71,7 +71,7 @@ pub struct RunningNode {
     /// The address advertised to other nodes, or `None` for a standalone node.
     pub peer_address: Option<String>,
     pub root_key: RootKey,
-    node: Arc<Node>,
+    links: Arc<Links>,
     network: Arc<TonicNetwork>,
     listeners: Listeners,
     web: Option<WebServer>,
@@ -232,7 +232,7 @@ async fn start(mut node_settings: NodeSettings, [tls, web_tls]: [Option<Tls>; 2]
         accelerator_url,
         peer_address,
         root_key,
-        node,
+        links,
         network,
         listeners,
         functions,
@@ -273,10 +273,11 @@ fn start_services(
     endpoints: (SocketAddr, &PublicEndpoint),
 ) -> Result<(Arc<Administration>, NodeFunctions, Workflows), ServerError> {
     let (node, is_tls) = (links.node(), node_settings.clients.tls.is_some());
+    let shared = SharedClusters::start(node_settings, links, (network, &opened.rows), &mut opened.registry);
     let function_settings = (&node_settings.functions, node_settings.invocation(is_tls), node_settings.time_scale());
     let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
     let storage = (data.as_path(), opened.rows.space().clone(), &node_settings.encryption);
-    let functions = functions::open(function_settings, storage, endpoints, node, buckets, &mut opened.registry)?;
+    let functions = functions::open(function_settings, storage, endpoints, links, buckets, &mut opened.registry)?;
     let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
     let probe = crate::resources::probe((!is_disk_shared).then(|| data.clone()), opened.rows.space().clone());
     stator_cluster::balance::set_probe(node, probe);
@@ -284,14 +285,17 @@ fn start_services(
     let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
     let archive =
         node_settings.stores.open(node, data, opened.rows.space().clone(), split_bytes, scale, &mut opened.registry);
+    links.strong_tables().into_iter().for_each(|tables| archive.set_strong_tables(tables.clone()));
     links.serve_archive(Arc::new(stator_backup_service::ArchiveServer(archive.clone())));
     let ((invoker, log), acme) = (functions.for_jobs(), node_settings.clients.web.acme.service());
     let jsonata = Arc::new(Evaluators::new(&mut opened.registry));
     let faults = node_settings.clients.allows_faults.then(|| Faults::start(node, &mut opened.registry));
     let fault_calls = FaultCalls::start(node, network.clone(), faults.clone());
     let workflows = {
-        let (network, archive) = (network.clone(), archive.clone());
-        let backends = JobBackends { network, invoker, log, jsonata, archive, acme, faults, is_simulated: false };
+        let (network, archive, is_simulated) = (network.clone(), archive.clone(), false);
+        let partition_client = links.with_strong_tables(node.partition_client());
+        let backends =
+            JobBackends { partition_client, network, invoker, log, jsonata, archive, acme, faults, is_simulated };
         stator_assembly::start(node, &settings, backends, &mut opened.registry)
     };
     let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
@@ -306,6 +310,7 @@ fn start_services(
         node: node.clone(),
         rows: opened.rows.clone(),
         log: opened.log.clone(),
+        shared,
         audit: audit.clone(),
     };
     let (memory_bytes_max, started) = (node_settings.memory_budget().total(), opened.environment.clock.elapsed());
@@ -410,24 +415,6 @@ async fn start_node(
     Ok(node)
 }
 
-async fn flush_periodically(rows: Arc<RocksRows>, failure: Arc<watch::Sender<Option<String>>>) {
-    loop {
-        tokio::time::sleep(FLUSH_INTERVAL).await;
-        if let Err(error) = flush(&rows, RocksRows::maintain).await {
-            failure.send_replace(Some(format!("cannot flush the row store: {error}")));
-            return;
-        }
-    }
-}
-
-async fn flush(rows: &Arc<RocksRows>, run: fn(&RocksRows) -> Result<(), DiskError>) -> Result<(), String> {
-    let rows = rows.clone();
-    match tokio::task::spawn_blocking(move || run(&rows)).await {
-        Ok(flushed) => flushed.map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
 impl RunningNode {
     /// Returns the startup line that names the data directory. A new directory is marked, because a mistyped path
     /// silently creates a new node.
@@ -443,7 +430,7 @@ impl RunningNode {
 
     /// Returns a line about the keys and functions that no policy restricts, if there are any.
     pub fn unrestricted_notice(&self) -> Option<String> {
-        unrestricted_notice(&self.node.catalog())
+        unrestricted_notice(&self.links.node().catalog())
     }
 
     /// Serves until a signal arrives or the node is removed from the cluster, then shuts down gracefully. Returns an
@@ -453,7 +440,7 @@ impl RunningNode {
         tokio::select! {
             biased;
             reason = failed(&mut failure) => return Err(rebuild::classify(ServerError::Stopped(reason))),
-            removed = removal(&self.node, &self.network) => {
+            removed = removal(self.links.node(), &self.network) => {
                 removed.map_err(|error| self.rollback_guard.classify(error))?;
                 tracing::info!("this node was removed from the cluster; to rejoin, start it with an empty data \
                      directory");
@@ -482,7 +469,10 @@ impl RunningNode {
         for task in &self.background {
             task.abort();
         }
-        self.node.close().await;
+        if let Some(tables) = self.links.strong_tables() {
+            tables.close().await;
+        }
+        self.links.node().close().await;
         self.network.stop(NETWORK_STOP_TIMEOUT).await;
         tokio::task::block_in_place(|| self.counters.discards.save());
         tokio::task::block_in_place(|| self.audit.close());

@@ -10,12 +10,12 @@ use stator_api_gateway_service::listener::Dialer;
 use stator_backup_service::ErrorLog;
 use stator_catalog::TimeScale;
 use stator_cloudwatch_service::CustomMetrics;
-use stator_cluster::Node;
 use stator_environment::{BoxFuture, Buckets, Space, Task};
 use stator_functions::{
     Connector, FolderSpace, ForwardingEndpoint, MemoryFolder, Runner, RunnerSettings, check_destinations,
 };
 use stator_gateway::PublicEndpoint;
+use stator_global_tables_service::Links;
 use stator_lambda_service::{FunctionCredentials, FunctionOutput, Functions, FunctionsDeps, Invoker, StoredCode};
 use stator_logs_service::Logs;
 use stator_usage_service::Usage;
@@ -64,11 +64,11 @@ pub fn open(
     (function_settings, settings, time_scale): (&FunctionSettings, stator_lambda_service::Settings, TimeScale),
     (data, space, encryption): (&Path, Arc<Space>, &EncryptionSettings),
     (plain_address, public): (SocketAddr, &PublicEndpoint),
-    node: &Arc<Node>,
+    links: &Links,
     buckets: Arc<dyn Buckets>,
     registry: &mut Registry,
 ) -> Result<NodeFunctions, ServerError> {
-    let environment = node.environment();
+    let (node, environment) = (links.node(), links.node().environment());
     let mut runner_settings = RunnerSettings::new(data.to_path_buf());
     runner_settings.space = FolderSpace(Some(space));
     function_settings.apply_to(&mut runner_settings);
@@ -102,7 +102,7 @@ pub fn open(
     let https = https.map_err(ServerError::io("cannot set up HTTPS for functions"))?;
     let deps = FunctionsDeps {
         environment: environment.clone(),
-        partition_client: node.partition_client(),
+        partition_client: links.with_strong_tables(node.partition_client()),
         tables: node.clone(),
         membership: node.clone(),
         runner: runner.clone(),

@@ -12,9 +12,10 @@ use crate::{
 };
 use prometheus_client::registry::Registry;
 use stator_admin::cluster_name;
-use stator_catalog::{ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, encryption::DiskEncryption};
+use stator_catalog::{Catalog, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, encryption::DiskEncryption};
 use stator_cluster::{Deadline, Node};
 use stator_environment::{Environment, Network};
+use stator_item::NodeId;
 use stator_storage::DataDirectory;
 use stator_transport::{Credentials, JoinReply, JoinRequest, JoinSecret, NodeKey, TonicNetwork, TransportError, join};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
@@ -177,18 +178,9 @@ impl MembershipState {
     pub async fn follow(mut self, node: Arc<Node>, network: Arc<TonicNetwork>) {
         loop {
             let catalog = node.catalog();
-            let mut contacts = BTreeMap::new();
-            for other in catalog.nodes() {
-                match other.state {
-                    _ if other.id == node.id() => {}
-                    NodeState::Removed => network.forget(other.id),
-                    NodeState::Joined => {
-                        network.require_start(other.id, other.info.start_counter);
-                        network.set_address(other.id, &other.info.peer_address, other.info.start_counter);
-                        contacts.insert(other.id.to_string(), other.info.peer_address.clone());
-                    }
-                }
-            }
+            set_peers(&network, &catalog, node.id());
+            let others = catalog.joined_nodes().filter(|other| other.id != node.id());
+            let contacts = others.map(|other| (other.id.to_string(), other.info.peer_address.clone())).collect();
             if contacts != self.member.contacts {
                 self.member.contacts = contacts;
                 if let Err(error) = self.save() {
@@ -197,6 +189,19 @@ impl MembershipState {
             }
             let seen = catalog.revision();
             node.wait_for_catalog(|catalog| catalog.revision() > seen, Deadline(Duration::MAX)).await;
+        }
+    }
+}
+
+/// Tells the network of node `own` where the cluster's other nodes are, and which ones were removed.
+pub fn set_peers(network: &TonicNetwork, catalog: &Catalog, own: NodeId) {
+    for other in catalog.nodes().filter(|other| other.id != own) {
+        match other.state {
+            NodeState::Removed => network.forget(other.id),
+            NodeState::Joined => {
+                network.require_start(other.id, other.info.start_counter);
+                network.set_address(other.id, &other.info.peer_address, other.info.start_counter);
+            }
         }
     }
 }

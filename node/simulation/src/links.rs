@@ -1,6 +1,6 @@
 //! Simulated network links between regions. They have high latency, lose messages, and can be cut.
 
-use crate::world::World;
+use crate::{cluster::shared::SharedNetwork, world::World};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_environment::{BoxFuture, Environment, RegionAddress, RegionError, RegionHandler, Regions};
@@ -47,6 +47,7 @@ pub struct RegionLinks {
     upgraded: Mutex<Option<RegionId>>,
     bottlenecks: Mutex<BTreeMap<(RegionId, RegionId), Bottleneck>>,
     filter: Mutex<Option<Filter>>,
+    shared_networks: Mutex<BTreeMap<u128, Arc<SharedNetwork>>>,
 }
 
 impl RegionLinks {
@@ -58,7 +59,18 @@ impl RegionLinks {
             upgraded: Mutex::default(),
             bottlenecks: Mutex::default(),
             filter: Mutex::default(),
+            shared_networks: Mutex::default(),
         })
+    }
+
+    /// Returns the network of the shared cluster with this id.
+    pub fn shared_network(self: &Arc<RegionLinks>, cluster: u128) -> Arc<SharedNetwork> {
+        let new = || Arc::new(SharedNetwork::new(self.world.clone(), Arc::downgrade(self)));
+        self.shared_networks.lock().entry(cluster).or_insert_with(new).clone()
+    }
+
+    pub fn is_cut(&self, from: RegionId, to: RegionId) -> bool {
+        self.cuts.lock().contains(&(from, to))
     }
 
     /// Connects a newly started node process to the other regions.
@@ -121,7 +133,7 @@ impl RegionLinks {
     async fn propagate(&self, from: RegionId, to: RegionId) -> bool {
         let (delay, is_lost) = self.world.with_rng(|rng| (rng.between(DELAY.0, DELAY.1), rng.chance(LOSS_PER_MILLE)));
         tokio::time::sleep(delay).await;
-        !is_lost && !self.cuts.lock().contains(&(from, to))
+        !is_lost && !self.is_cut(from, to)
     }
 
     /// Runs the message handler as a task on a random node of region `to`. Returns `None` if no node there accepts

@@ -286,7 +286,7 @@ fn write(file: &Path, text: &str) {
 
 /// Returns the names of all available workloads.
 fn all_workloads() -> impl Iterator<Item = &'static str> {
-    use stator_simulation::{cross_feature, events, workflows};
+    use stator_simulation::{cross_feature, events, regions::strong, workflows};
     stator_workloads::NAMES.into_iter().chain([cross_feature::NAME, events::NAME, workflows::NAME, strong::NAME])
 }
 

@@ -5,6 +5,7 @@
 pub(crate) mod anti_entropy;
 pub(crate) mod faults;
 pub(crate) mod remote_region;
+pub mod strong;
 
 use crate::{
     client::{POLL_INTERVAL, POLLS_MAX, ask, retry_until},

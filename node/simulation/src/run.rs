@@ -13,7 +13,10 @@ use crate::{
     limits::{limit_throughput, remove_limit},
     mix::Mix,
     network::{NetworkConditions, SimulatedNetwork},
-    regions::{remote_region::RemoteRegion, strong::{self, StrongTable}},
+    regions::{
+        remote_region::RemoteRegion,
+        strong::{self, StrongTable},
+    },
     replicas::{compare, differences, dump_state, integrity_errors},
     resize::{await_resizes, force_resizes},
     round_trip::round_trip,

@@ -1,6 +1,6 @@
 //! Runs the workloads that have clients and checks of their own beside the ordinary ones.
 
-use crate::{cross_feature::CrossFeature, events::Events, workflows::Workflows};
+use crate::{cross_feature::CrossFeature, events::Events, regions::strong::StrongTable, workflows::Workflows};
 use futures::{FutureExt, future::LocalBoxFuture};
 use std::sync::Arc;
 use tokio::sync::Barrier;
@@ -11,9 +11,9 @@ pub(crate) async fn run_during(
     faults: LocalBoxFuture<'_, Result<(), String>>,
     events: Option<&Arc<Events>>,
     workflows: Option<&Arc<Workflows>>,
-    cross: Option<&CrossFeature>,
+    (cross, strong): (Option<&CrossFeature>, Option<&StrongTable>),
 ) -> Result<(), String> {
-    let (faults, prepared) = (faults.shared(), Barrier::new(3));
+    let (faults, prepared) = (faults.shared(), Barrier::new(4));
     let faults = async || {
         prepared.wait().await;
         faults.clone().await
@@ -21,5 +21,6 @@ pub(crate) async fn run_during(
     let events = events.map_or_else(|| faults().boxed_local(), |events| events.run_during(faults()).boxed_local());
     let cross = cross.map_or_else(|| faults().boxed_local(), |cross| cross.run_during(faults()).boxed_local());
     let workflows = workflows.map_or_else(|| faults().boxed_local(), |it| it.run_during(faults()).boxed_local());
-    futures::future::try_join3(events, cross, workflows).await.map(drop)
+    let strong = strong.map_or_else(|| faults().boxed_local(), |strong| strong.run_during(faults()).boxed_local());
+    futures::future::try_join4(events, cross, workflows, strong).await.map(drop)
 }

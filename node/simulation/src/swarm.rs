@@ -1,9 +1,10 @@
 //! Swarm testing: derives the workloads, faults and settings of a run from its seed.
 
-use crate::{regions::strong, 
+use crate::{
     balancer, cross_feature, events,
     faults::{Fault, Kind, plan, with_kind},
     mix::Mix,
+    regions::strong,
     run::RunSettings,
     stores::ArchiveSetup,
     workflows,
@@ -227,7 +228,8 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         limit: None,
         archive: None,
     }
-    .with_cross_feature(seed, settings).with_strong_table(seed, settings)
+    .with_cross_feature(seed, settings)
+    .with_strong_table(seed, settings)
     .with_events(seed, settings)
     .with_bank_clock_limit()
     .with_limit(&mut later_rng)

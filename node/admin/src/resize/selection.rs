@@ -2,7 +2,8 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_catalog::{
-    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, Resizes, SystemTable, TABLE_PARTITIONS_MAX,
+    Catalog, KeyAttribute, Member, MembershipProposal, PartitionDescription, Resizes, SystemTable,
+    TABLE_PARTITIONS_MAX, placement::Zones,
 };
 use stator_item::{KeyPart, KeyType, Number, PartitionId, TableId, Token};
 use stator_proto::admin::{merge_table_request as merge, split_table_request as split};
@@ -161,11 +162,24 @@ fn checked_count(count: u64) -> Result<usize, Status> {
 
 /// Returns a proposal that moves one replica of `moved` to a node of `fixed`, or `None` if no such move is left. Moving
 /// one replica at a time keeps a majority of the voters unchanged.
-pub(super) fn move_towards(moved: &PartitionDescription, fixed: &PartitionDescription) -> Option<MembershipProposal> {
-    let only_in = |one: &PartitionDescription, other: &PartitionDescription| {
-        one.members.iter().copied().find(|member| other.members.iter().all(|known| known.node != member.node))
+pub(super) fn move_towards(
+    catalog: &Catalog,
+    moved: &PartitionDescription,
+    fixed: &PartitionDescription,
+) -> Option<MembershipProposal> {
+    let only_in = |one: &PartitionDescription, other: &PartitionDescription| -> Vec<Member> {
+        one.members
+            .iter()
+            .copied()
+            .filter(|member| other.members.iter().all(|known| known.node != member.node))
+            .collect()
     };
-    let (from, to) = (only_in(moved, fixed)?, only_in(fixed, moved)?);
-    let keep: Vec<Member> = moved.members.iter().copied().filter(|member| *member != from).collect();
-    Some(MembershipProposal { partition: moved.id, epoch: moved.epoch, keep, add: vec![(to.node, from.role)] })
+    let to = only_in(fixed, moved).first()?.node;
+    let proposals = only_in(moved, fixed).into_iter().map(|from| {
+        let keep = moved.members.iter().copied().filter(|member| *member != from).collect();
+        MembershipProposal { partition: moved.id, epoch: moved.epoch, keep, add: vec![(to, from.role)] }
+    });
+    // Prefer a move that keeps the zone rule. The catalog explains its refusal of any other.
+    let zones = Zones::of(catalog);
+    proposals.min_by_key(|proposal| zones.check(moved, proposal).is_err())
 }

@@ -57,8 +57,9 @@ fn move_before_a_merge_exchanges_one_replica_at_a_time() {
         epoch: 1,
         members: nodes.map(|id| Member { replica: ReplicaId(id), node: NodeId(id), role: Role::Voter }).to_vec(),
     };
-    let proposal = move_towards(&on([1, 4, 5]), &on([1, 2, 3])).expect("two replicas are on other nodes");
+    let catalog = stator_catalog::testing::cluster(5);
+    let proposal = move_towards(&catalog, &on([1, 4, 5]), &on([1, 2, 3])).expect("two replicas are on other nodes");
     assert_eq!(proposal.keep.iter().map(|member| member.node.0).collect::<Vec<_>>(), [1, 5]);
     assert_eq!(proposal.add, [(NodeId(2), Role::Voter)]);
-    assert_eq!(move_towards(&on([3, 2, 1]), &on([1, 2, 3])), None);
+    assert_eq!(move_towards(&catalog, &on([3, 2, 1]), &on([1, 2, 3])), None);
 }

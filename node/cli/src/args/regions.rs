@@ -62,6 +62,14 @@ pub enum RegionsCommand {
     },
     /// Resolve differing items by keeping or deleting them in all regions
     Resolve(anti_entropy::Resolve),
+    /// Make a strongly consistent global table an ordinary table here, after the loss of both other regions
+    ///
+    /// The table lacks the writes that had not reached its replica in this region. Refused while a second region
+    /// answers.
+    Detach {
+        /// The table's name
+        table: String,
+    },
     /// Unlink this cluster and another region, on both sides
     Remove {
         /// Name of the region, as shown by `stator regions list`

@@ -67,6 +67,10 @@ pub struct SplitArgs {
     /// Keep splitting until there are at least this many partitions
     #[arg(long, group = "selection")]
     pub count: Option<u64>,
+    /// For a strongly consistent global table: split the partitions that take its writes in all regions, instead of
+    /// those of this region's replica
+    #[arg(long, conflicts_with = "index")]
+    pub shared: bool,
 }
 
 #[derive(Args, Debug)]

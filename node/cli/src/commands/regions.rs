@@ -11,8 +11,9 @@ use crate::{
 use serde_json::json;
 use stator_cluster::admin::text;
 use stator_proto::admin::{
-    AddRegionReply, AddRegionRequest, Conflict, LinkedRegion, ListConflictsRequest, ListKeysRequest, ListRegionsReply,
-    ListRegionsRequest, RegionSecretRequest, RemoveRegionRequest, StatusRequest, WrittenVersion,
+    AddRegionReply, AddRegionRequest, Conflict, DetachTableRequest, LinkedRegion, ListConflictsRequest,
+    ListKeysRequest, ListRegionsReply, ListRegionsRequest, RegionSecretRequest, RemoveRegionRequest, StatusRequest,
+    WrittenVersion,
 };
 use stator_server::{error::ServerError, settings::secret};
 use std::{process::ExitCode, time::Duration};
@@ -57,6 +58,13 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
         RegionsCommand::Verify(options) => return anti_entropy::verify(options, &target).await,
         RegionsCommand::Differences { table, json } => anti_entropy::differences(table, json, &target).await?,
         RegionsCommand::Resolve(options) => anti_entropy::resolve(options, &target).await?,
+        RegionsCommand::Detach { table } => {
+            let request = DetachTableRequest { table: table.clone() };
+            connect(&target).await?.detach_table(request).await.map_err(change_failed)?;
+            output::line(&format!(
+                "{table} is now an ordinary table. It lacks the writes that had not reached its replica in this region"
+            ));
+        }
         RegionsCommand::Remove { name } => {
             let response = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
             let reply = response.map_err(change_failed)?.into_inner();

@@ -71,11 +71,11 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
     Ok(())
 }
 
-fn split_request(SplitArgs { table, index, partition, key, count }: SplitArgs) -> SplitTableRequest {
+fn split_request(SplitArgs { table, index, partition, key, count, shared }: SplitArgs) -> SplitTableRequest {
     use split_table_request::Selection;
     let key = (!key.is_empty()).then_some(Selection::Key(PartitionKey { values: key }));
     let selection = partition.map(Selection::Partition).or(count.map(Selection::Count)).or(key);
-    SplitTableRequest { table, index: index.unwrap_or_default(), selection }
+    SplitTableRequest { table, index: index.unwrap_or_default(), selection, is_shared: shared }
 }
 
 fn merge_request(MergeArgs { table, index, partition, count }: MergeArgs) -> MergeTableRequest {

@@ -64,6 +64,9 @@ impl Cost {
                 Cost::of_own(Units::of_write(bytes as u64, 0))
             }
             Err(Refusal::Cancelled(reasons)) => Cost::of_own(Units::whole(reasons.len() as u64)),
+            Ok(_) if let Command::UseCapacity(usage) = command => {
+                Cost::of_own(Units::of_halves(usage.half_units.unwrap_or(0)))
+            }
             Ok(_) | Err(_) => Cost::default(),
         };
         // A transaction pays twice for each item, to prepare and to write it, but only once for index entries.

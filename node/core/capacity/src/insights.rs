@@ -63,6 +63,7 @@ impl AccessedKey {
             | Command::Delete(Delete { key, .. })
             | Command::Get(Get { key, .. }) => vec![of_item(key)],
             Command::Page(page) => of_page(page),
+            Command::WriteWithIndexes(indexed) => vec![of_item(indexed.write.key())],
             Command::TransactOne(one) => of_writes(&one.writes),
             Command::Prepare(prepare) => of_writes(&prepare.writes),
             Command::TransactGet(read) => of_gets(read),

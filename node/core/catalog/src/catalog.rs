@@ -5,7 +5,7 @@ use crate::{
     authority::{CaRotation, PreviousCa},
     change::{ChangeId, Outcome},
     cluster::{AccessKeys, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeState},
-    global_table::settings::{ReplicaSettings, SettingVersions},
+    global_table::settings::{ReplicaSettings, SettingVersions, SharedSettings},
     partition::{Member, MembershipPlan, PartitionDescription},
     partition_map::Placement,
     region::{GlobalTable, LinkedRegion, RegionToken, RegionTokenHash, Regions, TableReplica, UnlinkedRegion},
@@ -14,6 +14,7 @@ use crate::{
     scaling::{ScalableDimension, ScalableTarget, ScalingResource},
     section::Payload,
     stream_tags::StreamTags,
+    strong_table::StrongTables,
     system_table::SystemTable,
     table::{ContributorInsights, InsightsMode, StreamDescription, StreamLabel, TableDescription, TableStatus},
 };
@@ -155,6 +156,22 @@ pub(crate) struct Replication {
     /// Records of this region's global table replicas that were deleted or never created, oldest first. They are kept
     /// so that other regions learn of the removal, and so that a stale update does not recreate the table.
     pub former_replicas: VecDeque<(u128, TableReplica)>,
+    pub strong: StrongTables,
+}
+
+impl Replication {
+    /// Returns the settings that a global table of either kind shares with its other regions.
+    pub fn settings(&self, table: TableId) -> Option<&SharedSettings> {
+        let strong = self.strong.get(table).map(|strong| &strong.global.settings);
+        strong.or_else(|| self.global_tables.get(&table).map(|global| &global.settings))
+    }
+
+    pub fn settings_mut(&mut self, table: TableId) -> Option<&mut SharedSettings> {
+        match self.strong.tables.get_mut(&table).filter(|strong| !strong.has_ended()) {
+            Some(strong) => Some(&mut Arc::make_mut(strong).global.settings),
+            None => self.global_tables.get_mut(&table).map(|global| &mut Arc::make_mut(global).settings),
+        }
+    }
 }
 
 /// Lookup tables that are not stored, because they follow from the tables and partitions.

@@ -285,6 +285,8 @@ pub enum Change {
     },
     /// Gives up all replicas of a node whose data is damaged.
     Rebuild(Box<crate::rebuild::Rebuild>),
+    /// A change to a strongly consistent global table, or to a shared cluster.
+    StrongTable(Box<crate::strong_table::StrongTableChange>),
 }
 
 impl From<ArchiveChange> for Change {
@@ -322,6 +324,7 @@ impl Change {
             | Change::Recover(_)
             | Change::ResourcePolicy(_)
             | Change::Section(_)
+            | Change::StrongTable(_)
             | Change::GlobalTable(_) => Change::Once { id, change: Box::new(self) },
             Change::InitCluster { .. }
             | Change::AddNode { .. }

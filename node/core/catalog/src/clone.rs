@@ -62,6 +62,7 @@ fn forget_archive(catalog: &mut Catalog) {
 
 /// Removes all links to other regions, and turns every global table into a single-region table.
 fn unlink_regions(catalog: &mut Catalog, original: RegionId, own: RegionId) {
+    crate::step::strong_tables::leave_all(catalog, original);
     catalog.replication.regions.clear();
     catalog.replication.region_tokens.clear();
     catalog.replication.unlinked_regions.clear();

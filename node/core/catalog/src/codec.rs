@@ -138,6 +138,7 @@ records! {
     45 SecretDeletion "catalog's last deletion of a secret" { last_secret_deletion: u64 },
     46 FiveReplicas "catalog's tables with five replicas" { per_table.five_replicas: BTreeSet<TableId> },
     50 Rebuilds "catalog's rebuilt nodes" { membership.rebuilds: BTreeMap<NodeId, BTreeMap<u64, u64>> },
+    52 Strong "catalog's strongly consistent tables" { replication.strong: crate::strong_table::StrongTables },
 }
 
 impl Catalog {

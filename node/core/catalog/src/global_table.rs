@@ -5,7 +5,7 @@ pub mod settings;
 
 use crate::{
     Catalog, CatalogRefusal, GlobalTable, ReplicaStatus, Stamp, TableDescription, TableReplica, TableStatus, step,
-    table::GlobalIndex,
+    strong_table::Phase, table::GlobalIndex,
 };
 use serde::{Deserialize, Serialize};
 use settings::{ReplicaSettings, SettingName, SettingValue, SharedSettings};
@@ -168,6 +168,7 @@ impl GlobalTable {
 pub fn is_backfilling(catalog: &Catalog, table: TableId) -> bool {
     let global = catalog.regions().own().zip(catalog.regions().table(table));
     global.is_some_and(|(own, global)| global.has_status(own, &ReplicaStatus::Creating))
+        || catalog.replication.strong.get(table).is_some_and(|strong| strong.phase == Phase::Joining)
 }
 
 /// Returns whether this region's replica is being deleted. The table is removed once the other regions have received
@@ -191,7 +192,11 @@ fn own_replica(catalog: &Catalog, table: TableId) -> Option<&TableReplica> {
 /// DELETING while it is being deleted, and UPDATING while it is being disassociated from the global table.
 pub fn served_table(catalog: &Catalog, name: &str) -> Option<Arc<TableDescription>> {
     let table = catalog.table(name)?;
+    let strong = catalog.replication.strong.tables.get(&table.id);
     let status = match table.status {
+        TableStatus::Active if let Some(status) = strong.and_then(|it| it.table_status(catalog.regions().own()?)) => {
+            status
+        }
         _ if is_backfilling(catalog, table.id) => TableStatus::Creating,
         _ if is_leaving(catalog, table.id) => TableStatus::Deleting,
         _ if is_disassociating(catalog, table.id) => TableStatus::Updating,

@@ -39,6 +39,7 @@ pub mod routing;
 pub mod section;
 mod step;
 mod stream_tags;
+pub mod strong_table;
 pub mod sync;
 pub mod system_table;
 #[doc(hidden)]

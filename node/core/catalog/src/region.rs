@@ -69,7 +69,18 @@ impl<'a> Regions<'a> {
         self.0.replication.disassociable.contains(&table)
     }
 
-    /// Returns the table's global table metadata, or `None` if the table exists only in this region.
+    /// Returns the strongly consistent global tables and their shared clusters.
+    pub fn strong(self) -> &'a crate::strong_table::StrongTables {
+        &self.0.replication.strong
+    }
+
+    /// Returns the replicas that DescribeTable shows for a global table of either kind.
+    pub fn replicas(self, table: TableId) -> Option<&'a GlobalTable> {
+        let strong = self.strong().tables.get(&table).map(|strong| &strong.global);
+        strong.or_else(|| self.table(table).map(|global| &**global))
+    }
+
+    /// Returns the metadata of an eventually consistent global table, or `None` if the table is not one.
     pub fn table(self, table: TableId) -> Option<&'a Arc<GlobalTable>> {
         let own = self.own()?;
         self.0.replication.global_tables.get(&table).filter(|global| global.others(own).next().is_some())
@@ -232,6 +243,13 @@ pub enum RegionRefusal {
         /// The limit.
         max: usize,
     },
+    /// The region cannot be unlinked while it is one of the three regions of this strongly consistent table.
+    #[error(
+        "the region is one of the three that the strongly consistent table {0} needs. First delete the table's other \
+         replicas and its witness in one UpdateTable request. If both other regions are lost, run `stator regions \
+         detach {0}`"
+    )]
+    HasStrongTable(String),
 }
 
 /// The replication metadata of a global table, which is a table with replicas in several regions.

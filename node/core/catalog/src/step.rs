@@ -12,6 +12,7 @@ mod regions;
 mod resource_policies;
 pub(crate) mod scaling;
 mod streams;
+pub(crate) mod strong_tables;
 mod table_update;
 pub(crate) mod tables;
 #[cfg(test)]
@@ -99,6 +100,7 @@ impl Catalog {
             Change::Archive(change) => change.apply(self, at),
             Change::GlobalTable(change) => global_tables::change(self, *change, at),
             Change::Resize(change) => change.apply(self),
+            Change::StrongTable(change) => strong_tables::change(self, *change, at),
         };
         self.remove_empty_sections();
         outcome.inspect(|outcome| reconcile(self, outcome, holders, at))

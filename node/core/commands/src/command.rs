@@ -23,6 +23,7 @@ use crate::{
     reply::{Refusal, Reply},
     resize::{CorrectCounts, DescribeResize, Drain, Resize},
     streams::{AddSegment, DescribeShards, DescribeShardsUnlessRetired, FindRecord, MaintainStreams, ReadShard},
+    strong_tables::{ApplyChanges, Follow, ListKeys, ReadChangeBatch, RestartCopy, UseCapacity, WriteWithIndexes},
     transactions::{
         ClaimTokens, Decide, Finish, Forget, ForgetRequests, GetDecision, Prepare, TransactGet, TransactOne,
         TransactionWrite,
@@ -255,6 +256,20 @@ macro_rules! with_commands {
             write AddSegment(AddSegment as Box<AddSegment>),
             /// Binds the request tokens of transactions to their requests.
             write ClaimTokens(ClaimTokens as ClaimTokens),
+            /// Starts or stops following a shared table.
+            write Follow(Follow as Follow),
+            /// Writes changes of a shared table to a replica table.
+            write ApplyChanges(ApplyChanges as Box<ApplyChanges>),
+            /// Reads the keys of a range of items.
+            read ListKeys(ListKeys as Box<ListKeys>),
+            /// Reads a shared table's next changes for a replica table.
+            read ReadChangeBatch(ReadChangeBatch as ReadChangeBatch),
+            /// Starts a copy of all items of a shared table to a replica table.
+            write RestartCopy(RestartCopy as RestartCopy),
+            /// Writes an item of a shared table whose replica tables have global indexes.
+            write WriteWithIndexes(WriteWithIndexes as Box<WriteWithIndexes>),
+            /// Throttles or charges a request that a shared table serves.
+            read UseCapacity(UseCapacity as UseCapacity),
         }
     };
 }
@@ -290,7 +305,20 @@ impl Command {
     pub fn is_client_write(&self) -> bool {
         matches!(
             self,
-            Command::Put(_) | Command::Update(_) | Command::Delete(_) | Command::TransactOne(_) | Command::Prepare(_)
+            Command::Put(_)
+                | Command::Update(_)
+                | Command::Delete(_)
+                | Command::TransactOne(_)
+                | Command::Prepare(_)
+                | Command::WriteWithIndexes(_)
+        )
+    }
+
+    /// Returns whether this is a read of items for a client, or for a cache that serves clients.
+    pub fn is_client_read(&self) -> bool {
+        matches!(
+            self,
+            Command::Get(_) | Command::Page(_) | Command::Load(_) | Command::TransactGet(_) | Command::AdmittedRead(_)
         )
     }
 
@@ -301,6 +329,7 @@ impl Command {
             Command::Get(_) | Command::Page(_) | Command::Load(_) => Some(CapacityKind::Read),
             Command::CheckCapacity(_) | Command::AdmittedRead(_) => Some(CapacityKind::Read),
             Command::TransactGet(read) => (!read.versions_only).then_some(CapacityKind::Read),
+            Command::UseCapacity(usage) => Some(usage.kind),
             _ => self.is_client_write().then_some(CapacityKind::Write),
         }
     }
@@ -322,6 +351,8 @@ impl Command {
         match self {
             Command::Put(_) | Command::Update(_) | Command::Merge(_) | Command::Fill(_) => true,
             Command::Repair(_) => true,
+            Command::ApplyChanges(batch) => batch.changes.iter().any(|change| change.item.is_some()),
+            Command::WriteWithIndexes(indexed) => adds(&indexed.write),
             Command::TransactOne(one) => one.writes.iter().any(adds),
             Command::Prepare(prepare) => prepare.writes.iter().any(adds),
             _ => self.adds_messages(),
@@ -347,6 +378,7 @@ impl Command {
             Command::TransactGet(read) => of_gets(read),
             Command::TransactOne(one) => one.writes.iter().map(TransactionWrite::expression_bytes).sum(),
             Command::Prepare(prepare) => prepare.writes.iter().map(TransactionWrite::expression_bytes).sum(),
+            Command::WriteWithIndexes(indexed) => indexed.write.expression_bytes(),
             Command::Load(load) => match &**load {
                 Load::Item(get) => projection(&get.projection),
                 Load::Page(page) => of_page(page),

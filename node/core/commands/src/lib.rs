@@ -24,6 +24,7 @@ pub mod regions;
 mod reply;
 pub mod resize;
 pub mod streams;
+pub mod strong_tables;
 pub mod transactions;
 pub mod triggers;
 pub mod vectors;

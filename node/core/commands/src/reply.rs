@@ -15,6 +15,7 @@ use crate::{
     },
     resize::{Phase, ResizeStatus},
     streams::{ArchivedRead, ShardRecords},
+    strong_tables::{Applied, NextBatch},
     transactions::{
         CancellationReasons, Decision, DuplicateRequest, FinishResult, IntentRead, PrepareResult, TransactGetResult,
         TransactOneResult,
@@ -136,6 +137,12 @@ pub enum Reply {
     InArchive(Box<ArchivedRead>),
     /// The result of each claim of a request token.
     TokensClaimed(Vec<Result<bool, Refusal>>),
+    /// How much of a shared table's changes a replica table has accepted.
+    Applied(Applied),
+    /// The keys of a range of items.
+    Keys(Vec<stator_item::Key>),
+    /// A shared table's next changes for a replica table.
+    NextBatch(Box<NextBatch>),
 }
 
 /// The reason why a command did not succeed. The error table in the `api` crate maps each variant to a DynamoDB error.
@@ -227,6 +234,10 @@ pub enum Refusal {
     /// The stream records are in the archive, which is unavailable or has lost their file.
     #[error("the stream records are in the archive, and cannot be read now: {0}")]
     ArchiveUnreadable(String),
+    /// The table follows a shared table, which alone takes writes and strongly consistent reads. The sender's catalog
+    /// is out of date. The command was not executed.
+    #[error("the table is a strongly consistent global table, so the request must go to its shared cluster")]
+    StrongTable,
 }
 
 /// Classifies the [`Refusal`] of a write by whether another attempt of the same write, delayed in the network, may
@@ -256,6 +267,7 @@ impl Refusal {
             | Refusal::Cancelled(_)
             | Refusal::TokenMismatch
             | Refusal::TransactionInProgress
+            | Refusal::StrongTable
             | Refusal::TooLargeForOne => RefusalKind::Final,
             Refusal::Overloaded
             | Refusal::Throttled(_)

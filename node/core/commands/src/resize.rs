@@ -107,6 +107,7 @@ impl Command {
                 | Command::DescribeTrigger(_)
                 | Command::Replicate(_)
                 | Command::ReadRegionFeed(_)
+                | Command::ReadChangeBatch(_)
                 | Command::MoveRegionFeed(_)
                 | Command::ReleaseLog(_)
                 | Command::DescribeRegionFeeds(_)
@@ -133,6 +134,7 @@ impl Command {
                 | Command::Replicate(_)
                 | Command::RetainChains(_)
                 | Command::FenceWrites(_)
+                | Command::Follow(_)
                 | Command::Close(_)
         )
     }

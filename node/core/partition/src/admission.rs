@@ -8,10 +8,17 @@ use crate::{
 use stator_commands::{
     Reply,
     admission::{AdmittedRead, CheckCapacity},
+    strong_tables::UseCapacity,
 };
 use stator_rows::ReadRows;
 
 impl Read for CheckCapacity {
+    fn read(&self, _state: &ReadState, _rows: &dyn ReadRows) -> Answer {
+        Ok(Ok(Reply::Done))
+    }
+}
+
+impl Read for UseCapacity {
     fn read(&self, _state: &ReadState, _rows: &dyn ReadRows) -> Answer {
         Ok(Ok(Reply::Done))
     }

@@ -135,6 +135,9 @@ impl EvalContext<'_> {
         if self.call.command.is_client_write() && reader.is_fenced() {
             return Ok(self.refused(Refusal::Unavailable("the table is being deleted in this region".to_owned())));
         }
+        if self.call.command.is_client_write() && reader.follows_shared_table() {
+            return Ok(self.refused(Refusal::StrongTable));
+        }
         self.dispatch(reader)
     }
 

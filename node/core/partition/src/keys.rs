@@ -34,6 +34,7 @@ pub(crate) mod tag {
     pub const JOURNAL: u8 = 42;
     pub const ARCHIVE: u8 = 43;
     pub const DESTINATION: u8 = 44;
+    pub const FOLLOWER: u8 = 45;
     pub const TRIGGER: u8 = 48;
     pub const LAST_GAP_END: u8 = 50;
     pub const RESIZE: u8 = 51;

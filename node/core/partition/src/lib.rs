@@ -47,6 +47,7 @@ mod items;
 pub mod messages;
 pub mod regions;
 pub mod streams;
+pub mod strong_tables;
 pub mod transactions;
 pub mod triggers;
 mod vectors;

@@ -16,6 +16,7 @@ use crate::{
     regions::Regions,
     state::Progress,
     streams::Streams,
+    strong_tables::Follower,
     transactions::Transactions,
     triggers::Triggers,
 };
@@ -410,6 +411,8 @@ parts! {
     archive: Archive,
     /// How far the table's streaming destination has received this partition's changes.
     destination: Destination,
+    /// In a replica table of a strongly consistent global table: how far it has followed the shared table.
+    follower: Follower,
 }
 
 impl PartChange {

@@ -25,7 +25,7 @@ pub use feeds::{Regions, RegionsChange};
 
 use crate::{evaluate::EvalReader, state::PartitionState};
 use bytes::Bytes;
-use stator_commands::{global_indexes::Backfill, regions::CLOCK_SKEW_MS_MAX};
+use stator_commands::{global_indexes::Backfill, regions::CLOCK_SKEW_MS_MAX, strong_tables::NO_REGION};
 use stator_item::{RegionId, Timestamp};
 use stator_mutants::{Mutant, is};
 use stator_rows::{ReadError, tombstones};
@@ -67,14 +67,23 @@ pub(crate) fn nothing_copied() -> Backfill {
 }
 
 impl EvalReader<'_> {
-    /// Returns the local region if the table is replicated to other regions.
+    /// Returns the local region if the table exchanges writes with other regions.
     pub(crate) fn region(&mut self) -> Option<RegionId> {
+        self.sender().filter(|region| *region != NO_REGION)
+    }
+
+    /// Returns whether any region reads the change log. That is also the case in a shared table.
+    pub(crate) fn is_replicated(&mut self) -> bool {
+        self.sender().is_some()
+    }
+
+    fn sender(&mut self) -> Option<RegionId> {
         match self.in_flight().regions.region() {
             Some((region, entry)) => {
                 self.depend_on(entry);
                 region
             }
-            None => self.state().parts.regions.region(),
+            None => self.state().parts.regions.sender(),
         }
     }
 

@@ -175,7 +175,8 @@ impl Read for DescribeResize {
         let version = state.description().map(|table| table.version);
         let regions: Vec<_> = state.regions().map(|(region, _)| region).collect();
         let chains: Vec<_> = state.archive().chains.keys().collect();
-        let settings = stator_format::encode_as(1, &(version, regions, chains, state.parts.regions.is_fenced()), 64);
+        let fences = (state.parts.regions.is_fenced(), state.parts.follower.follow);
+        let settings = stator_format::encode_as(1, &(version, regions, chains, fences), 64);
         read.prepared_reply = Some(Box::new(Reply::Resize(ResizeStatus { phase: phase(state).clone(), settings })));
     }
 

@@ -121,6 +121,12 @@ pub trait PartitionClient: Send + Sync + 'static {
         None
     }
 
+    /// Returns the client for a Query or Scan of `table`, if another cluster serves it at this read consistency. The
+    /// partitions of that client are the other cluster's.
+    fn for_pages(&self, _table: TableId, _consistency: Consistency) -> Option<Arc<dyn PartitionClient>> {
+        None
+    }
+
     /// Whether a cache may serve the table's items and its Query and Scan pages at this read consistency. A cache hit
     /// consumes no capacity.
     fn caches_pages(&self, _table: TableId, _consistency: Consistency) -> bool {

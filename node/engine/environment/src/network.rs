@@ -32,6 +32,8 @@ pub enum Service {
     RaftHeartbeats = 10,
     /// Requests for the faults that a node has injected.
     Faults = 11,
+    /// Requests to join a shared cluster, sent to the nodes that may be members already.
+    SharedClusters = 12,
 }
 
 /// The reason why a call to another node got no response. The receiver may still have processed the message, unless the

@@ -10,7 +10,7 @@ use distribution::Distribution;
 use parking_lot::Mutex;
 use stator_capacity::insights::AccessedKey;
 use stator_catalog::{CapacityKind, KeySpan};
-use stator_commands::{Command, Reply, capacity::Units};
+use stator_commands::{Command, Reply, capacity::Units, strong_tables::Applied};
 use stator_item::{Key, KeyPart, KeyPosition, key::row_key_position};
 use stator_rows::expiry::item_of;
 use std::{
@@ -112,6 +112,11 @@ impl LoadCounter {
             (Command::Merge(merge), Reply::Merged(merged)) => {
                 let done = (0..).zip(&merge.items).filter(|(index, _)| merged.busy.binary_search(index).is_err());
                 done.for_each(|(_, write)| item(&write.key, write.item.as_ref().map_or(0, |item| item.len())));
+            }
+            (Command::ApplyChanges(batch), Reply::Applied(applied)) => {
+                let count = if let Applied::First(count) = applied { *count as usize } else { usize::MAX };
+                let done = batch.changes.iter().take(count);
+                done.for_each(|change| item(&change.key, change.item.as_ref().map_or(0, |item| item.len())));
             }
             (Command::ClaimTokens(tokens), _) => {
                 tokens.claims.iter().for_each(|claim| self.count_write(0, || Some((claim.position(), Vec::new()))));

@@ -156,6 +156,18 @@ impl Meters {
         self.meters.write().entry(rows).or_insert_with(|| Arc::new(Meter::new(rows))).clone()
     }
 
+    /// Counts the cost of a request for the table `rows` that no replica of this cluster has served.
+    pub fn count(&self, rows: TableId, kind: CapacityKind, cost: &Cost) {
+        self.count_in(&self.meter(rows), kind, cost);
+    }
+
+    fn count_in(&self, meter: &Meter, kind: CapacityKind, cost: &Cost) {
+        meter.count(kind, cost.own, cost.own.halves() > 0);
+        for entry in &cost.entries {
+            self.meter(entry.index).count(CapacityKind::Write, entry.units, false);
+        }
+    }
+
     /// Removes the meters of deleted tables and indexes.
     pub fn retain(&self, exists: impl Fn(TableId) -> bool) {
         if self.meters.read().keys().all(|rows| exists(*rows)) {
@@ -298,6 +310,7 @@ impl Metering {
             return Ok(());
         }
         let admitted = match &*request.command {
+            Command::UseCapacity(usage) if usage.half_units.is_some() => Ok(()),
             Command::AdmittedRead(_) => self.meter.throttle.lock().admit_to_partition(self.partition, table, kind, now),
             _ => self.meter.throttle.lock().admit(self.partition, table, kind, now),
         };
@@ -357,10 +370,7 @@ impl Metering {
         if let Some(table) = table {
             self.meter.throttle.lock().charge(self.partition, table, (kind, cost), now);
         }
-        self.meter.count(kind, cost.own, cost.own.halves() > 0);
-        for entry in &cost.entries {
-            self.meters.meter(entry.index).count(CapacityKind::Write, entry.units, false);
-        }
+        self.meters.count_in(&self.meter, kind, cost);
     }
 
     /// Charges a global index partition for a batch of changes from its table, and records in the reply how long the

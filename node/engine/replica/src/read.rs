@@ -130,6 +130,9 @@ fn state_for(shared: &Shared, request: &Request, state: &PartitionState) -> Resu
         return Err(Refusal::DeadlinePassed);
     }
     Ok(match request.consistency {
+        Consistency::Strong if state.follows_shared_table() && request.command.is_client_read() => {
+            return Err(Refusal::StrongTable);
+        }
         Consistency::Strong => state.for_strong_read(&request.command),
         // Eventually consistent reads see the applied rows and ignore the uncommitted writes (intents) of transactions.
         Consistency::Eventual => state.for_reads(),

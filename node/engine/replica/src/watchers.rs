@@ -229,9 +229,9 @@ impl Watchers {
         if state.watched.is_empty() {
             return;
         }
-        if matches!(effects.state, Some(StateChange::Close)) {
-            // A deleted table's name can be reused as soon as this command is answered, so the reply must wait for all
-            // cache leases to expire.
+        if matches!(effects.state, Some(StateChange::Close)) || effects.starts_following() {
+            // A deleted table's name can be reused as soon as this command is answered, and a shared table acknowledges
+            // writes before this partition has them. So the reply must wait for all cache leases to expire.
             state.watched.iter_mut().for_each(|watched| watched.last = None);
             return;
         }

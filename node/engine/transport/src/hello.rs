@@ -68,6 +68,8 @@ pub(crate) enum Caller {
 pub(crate) struct LocalHandshake<'a> {
     pub identity: &'a Identity,
     pub generation: u64,
+    /// Whether the cluster is a shared one, whose node ids are in no certificate.
+    pub is_shared: bool,
 }
 
 impl LocalHandshake<'_> {
@@ -98,6 +100,7 @@ impl LocalHandshake<'_> {
         let node = NodeId(hello.node_id);
         match caller {
             Caller::Dialed => {}
+            Caller::ClusterNode(..) | Caller::Region(..) if self.is_shared => {}
             Caller::Unauthenticated(_) | Caller::Region(..) => {
                 return Err(HandshakeError::Unauthenticated("the caller must present a certificate of this cluster"));
             }

@@ -32,6 +32,7 @@ impl Lane {
             | Service::Imports
             | Service::Usage
             | Service::WebSockets
+            | Service::SharedClusters
             | Service::Faults => Lane::Bulk,
         }
     }
@@ -57,7 +58,7 @@ impl Lane {
 }
 
 /// All services, ordered by their number in the wire format.
-pub(crate) const SERVICES: [Service; 11] = [
+pub(crate) const SERVICES: [Service; 12] = [
     Service::Raft,
     Service::Forward,
     Service::Catalog,
@@ -69,6 +70,7 @@ pub(crate) const SERVICES: [Service; 11] = [
     Service::WebSockets,
     Service::RaftHeartbeats,
     Service::Faults,
+    Service::SharedClusters,
 ];
 
 /// Returns the service that has this number in the wire format.

@@ -29,6 +29,7 @@ mod regions;
 mod secret;
 mod security;
 mod services;
+mod shared;
 mod trust_store;
 mod unauthenticated;
 
@@ -41,6 +42,7 @@ pub use network::TonicNetwork;
 pub use regions::link_region;
 pub use secret::{Fingerprint, JoinSecret};
 pub use security::Credentials;
+pub use shared::SHARED_PREFIX;
 pub use stator_proto::{
     join::{JoinReply, JoinRequest, JoinedNode},
     link::Incarnation,

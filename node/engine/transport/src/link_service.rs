@@ -18,6 +18,7 @@ use crate::{
     probe::IN_USE,
     processes::Session,
     queue::{Queue, QueueBounds, queue},
+    shared::SHARED_PREFIX,
 };
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future, stream};
@@ -52,7 +53,11 @@ impl link_server::Link for LinkService {
     async fn open(&self, request: Request<Streaming<Batch>>) -> Result<Response<Self::OpenStream>, Status> {
         let local = &self.local;
         let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Unauthenticated(None));
-        if !matches!(caller, Caller::ClusterNode(..)) {
+        let may_be_shared = matches!(caller, Caller::Region(..)) && !local.shared.read().is_empty();
+        if !matches!(caller, Caller::ClusterNode(..)) && !may_be_shared {
+            if matches!(caller, Caller::Region(..)) {
+                return Err(not_in_shared_cluster());
+            }
             // Reject the caller before reading any of its messages.
             local.metrics.refused_peers.inc();
             let reason = "the caller must present a certificate of this cluster";
@@ -66,6 +71,12 @@ impl link_server::Link for LinkService {
         let hello = first.and_then(|batch| batch.hello);
         let hello = hello
             .ok_or_else(|| Status::failed_precondition("the connecting node did not start with a handshake message"))?;
+        let local = &match local.shared_member(&hello.cluster_id, &caller) {
+            Some(member) => member,
+            // The node's member of a shared cluster may not have started yet, which is no reason for a warning.
+            None if may_be_shared || hello.cluster_id.starts_with(SHARED_PREFIX) => return Err(not_in_shared_cluster()),
+            None => local.clone(),
+        };
         if hello.lane == PROBE_LANE {
             // `--join` may name the node itself, as when all nodes share one configuration.
             if hello.process_id == local.identity.process {
@@ -117,6 +128,12 @@ impl link_server::Link for LinkService {
         let batches = batches.map(move |batch| local.stamp(batch));
         Ok(Response::new(Box::pin(stream::once(future::ready(own)).chain(batches).map(Ok))))
     }
+}
+
+fn not_in_shared_cluster() -> Status {
+    Status::permission_denied(
+        "a node of a linked region may call only the cross-region API, and the shared clusters that run on this node",
+    )
 }
 
 impl LinkService {

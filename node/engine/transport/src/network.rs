@@ -24,15 +24,15 @@ use parking_lot::{Mutex, RwLock};
 use prometheus_client::registry::Registry;
 use rustls_pki_types::ServerName;
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, RegionHandler, Service, Task};
-use stator_item::NodeId;
+use stator_item::{NodeId, RegionId};
 use stator_proto::{
     link::{Batch, Hello, Incarnation, link_server::LinkServer},
     region::NodeProcess,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -72,6 +72,10 @@ pub(crate) struct LocalNode {
     /// Whether another node refused this node because its data directory is outdated.
     is_stale: AtomicBool,
     pub stop: CancellationToken,
+    /// This node's members of shared clusters, by cluster id.
+    pub shared: RwLock<BTreeMap<String, Weak<LocalNode>>>,
+    /// In such a member: the cluster's other regions.
+    pub shared_regions: Option<BTreeSet<RegionId>>,
 }
 
 /// An outgoing call to a node.
@@ -102,26 +106,12 @@ impl TonicNetwork {
         registry: &mut Registry,
         limits: Limits,
     ) -> Result<TonicNetwork, TransportError> {
-        check_cluster_id(&identity.cluster)?;
-        let callers = Arc::new(CallerVerifier::new(credentials.clone())?);
-        let local = LocalNode {
-            processes: Processes::new(identity.node),
-            identity,
-            generation: AtomicU64::new(0),
-            addresses: AddressBook::default(),
-            links_are_suspended: AtomicBool::new(false),
-            environment,
-            tls: RwLock::new(mutual_tls(&credentials, callers.clone())?),
-            callers,
-            region_handler: RwLock::default(),
-            limits,
-            metrics: Metrics::new(registry),
-            handlers: RwLock::default(),
-            is_stale: AtomicBool::new(false),
-            fatal_refusal: watch::Sender::new(None),
-            stop: CancellationToken::new(),
-        };
-        Ok(TonicNetwork { local: Arc::new(local), servers: Mutex::default() })
+        let callers = Arc::new(CallerVerifier::new(credentials)?);
+        LocalNode::new(identity, environment, callers, registry, limits).map(TonicNetwork::of)
+    }
+
+    pub(crate) fn of(local: LocalNode) -> TonicNetwork {
+        TonicNetwork { local: Arc::new(local), servers: Mutex::default() }
     }
 
     /// Switches to a new certificate and a new set of trusted CAs. Calls in progress on existing connections complete,
@@ -173,6 +163,8 @@ impl TonicNetwork {
         };
         // The responses of handlers that are still running after the deadline are lost when the process exits.
         let _ = self.local.environment.timeout(deadline, ended).await;
+        // The handlers refer to this network, so they would never be freed.
+        drop(std::mem::take(&mut *self.local.handlers.write()));
     }
 
     /// Permanently refuses all communication with a removed node, whatever certificate it presents.
@@ -227,8 +219,9 @@ impl TonicNetwork {
     /// from the cluster. Returns the other node's error message.
     pub async fn wait_for_fatal_refusal(&self) -> String {
         let mut receiver = self.local.fatal_refusal.subscribe();
-        match receiver.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or_default(),
+        let refused = receiver.wait_for(Option::is_some).await.map(|reason| reason.clone());
+        match refused {
+            Ok(reason) => reason.unwrap_or_default(),
             // This cannot happen, because `self` owns the channel's sender.
             Err(_) => std::future::pending().await,
         }
@@ -279,8 +272,38 @@ impl Network for TonicNetwork {
 }
 
 impl LocalNode {
+    pub fn new(
+        identity: Identity,
+        environment: Environment,
+        callers: Arc<CallerVerifier>,
+        registry: &mut Registry,
+        limits: Limits,
+    ) -> Result<LocalNode, TransportError> {
+        check_cluster_id(&identity.cluster)?;
+        Ok(LocalNode {
+            processes: Processes::new(identity.node),
+            identity,
+            generation: AtomicU64::new(0),
+            addresses: AddressBook::default(),
+            links_are_suspended: AtomicBool::new(false),
+            environment,
+            tls: RwLock::new(mutual_tls(&callers.credentials(), callers.clone())?),
+            callers,
+            region_handler: RwLock::default(),
+            limits,
+            metrics: Metrics::new(registry),
+            handlers: RwLock::default(),
+            is_stale: AtomicBool::new(false),
+            fatal_refusal: watch::Sender::new(None),
+            stop: CancellationToken::new(),
+            shared: RwLock::default(),
+            shared_regions: None,
+        })
+    }
+
     pub fn handshake(&self) -> LocalHandshake<'_> {
-        LocalHandshake { identity: &self.identity, generation: self.generation.load(Ordering::SeqCst) }
+        let (generation, is_shared) = (self.generation.load(Ordering::SeqCst), self.shared_regions.is_some());
+        LocalHandshake { identity: &self.identity, generation, is_shared }
     }
 
     /// Returns the node id and process id by which linked regions identify this process.
@@ -297,7 +320,8 @@ impl LocalNode {
     /// Returns the TLS configuration and the expected certificate name for a connection to `node`.
     pub fn tls_target(&self, node: NodeId) -> Result<TlsTarget, String> {
         let name = ServerName::try_from(node_name(&self.identity.cluster, node)).map_err(|error| error.to_string())?;
-        Ok(TlsTarget(self.tls.read().client.clone(), name))
+        let is_shared = self.shared_regions.is_some();
+        Ok(TlsTarget(if is_shared { self.any_node_tls()? } else { self.tls.read().client.clone() }, name))
     }
 
     /// Authenticates the sender of the handshake message `hello`, and registers an open stream with its process.

@@ -88,7 +88,7 @@ impl TonicNetwork {
 /// Probes the node at `address`, and returns the peer addresses that it knows.
 async fn probe(local: &LocalNode, address: &str) -> Result<Vec<String>, Status> {
     let any_name = ServerName::try_from("node.stator").expect("the constant is a valid DNS name");
-    let target = TlsTarget(local.tls.read().any_node.clone(), any_name);
+    let target = TlsTarget(local.any_node_tls().map_err(Status::unavailable)?, any_name);
     let channel = dial(target, address).await.map_err(|error| Status::unavailable(error.to_string()))?;
     let request = Batch { hello: Some(local.handshake().probe()), ..Batch::default() };
     let mut answers = LinkClient::new(channel).open(stream::iter([request])).await?.into_inner();

@@ -17,15 +17,17 @@ use tonic::{
 
 /// The services that pre-release builds call. Their records have the same version numbers as ours but other encodings,
 /// so they must never be decoded.
-const PRE_RELEASE_SERVICES: [&str; 18] = [
+const PRE_RELEASE_SERVICES: [&str; 20] = [
     "stator.link.v5.Link",
     "stator.link.v6.Link",
     "stator.link.v7.Link",
     "stator.link.v8.Link",
+    "stator.link.v9.Link",
     "stator.join.v5.Join",
     "stator.join.v6.Join",
     "stator.join.v7.Join",
     "stator.join.v8.Join",
+    "stator.join.v9.Join",
     "stator.link.v4.Link",
     "stator.join.v4.Join",
     "stator.link.v1.Link",
@@ -69,6 +71,10 @@ impl Service<http::Request<Body>> for Services {
         if let Some(Caller::Region(..)) = request.extensions().get() {
             if is_for_regions {
                 return self.regions.call(request);
+            }
+            // This service admits a region only to the shared clusters that it belongs to.
+            if service == Some(LinkServer::<LinkService>::NAME) {
+                return self.links.call(request);
             }
             let refusal = Status::permission_denied(
                 "a node of a linked region may call only the cross-region API of this cluster",

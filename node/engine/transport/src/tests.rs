@@ -8,6 +8,7 @@ mod pre_release;
 mod probing;
 mod regions;
 mod renewal;
+mod shared;
 
 use crate::{
     Admission, CertificateAuthority, Cluster, Credentials, Identity, JoinReply, JoinRequest, Limits, LinkRegionReply,

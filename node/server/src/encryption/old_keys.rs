@@ -5,8 +5,13 @@ use super::{
     CatalogFiles,
     master_key::{check_rotation, seal_keys},
 };
-use crate::{credentials, error::ServerError, settings::encryption::MasterKeyArgs};
-use stator_encryption::{Encryption, FileId, HEADER_BYTES, KeyFile, KeyId, master::Source};
+use crate::{
+    credentials,
+    error::ServerError,
+    settings::encryption::MasterKeyArgs,
+    shared_clusters::{self, ROWS_FOLDER},
+};
+use stator_encryption::{Backlog, Encryption, FileId, HEADER_BYTES, KeyFile, KeyId, master::Source};
 use stator_storage::{FileLog, read_key_file, save_key_file};
 use std::{
     collections::BTreeSet,
@@ -25,7 +30,9 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Returns the data keys of the rows and of the small files. No deleted file can return with another after a power cut.
 fn keys_in_use(data: &Path, files: &CatalogFiles) -> io::Result<BTreeSet<KeyId>> {
     let mut keys = BTreeSet::new();
-    for folder in [data, data.join(credentials::FOLDER).as_path(), files.rows.path()] {
+    let shared = shared_clusters::store_folders(data)?.into_iter().map(|store| store.join(ROWS_FOLDER));
+    let own = [data.to_owned(), data.join(credentials::FOLDER), files.rows.path().to_owned()];
+    for folder in &Vec::from_iter(own.into_iter().chain(shared)) {
         for entry in fs::read_dir(folder)? {
             match key_of(&entry?.path()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -36,6 +43,18 @@ fn keys_in_use(data: &Path, files: &CatalogFiles) -> io::Result<BTreeSet<KeyId>>
     }
     File::open(&files.log_path)?.sync_all()?;
     Ok(keys)
+}
+
+/// Returns the size of the outdated rows in the folder of a database that is closed.
+pub(super) fn backlog(rows: &Path, encryption: &Encryption) -> io::Result<Backlog> {
+    let mut backlog = Backlog::default();
+    for entry in fs::read_dir(rows)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "sst") {
+            backlog.add(encryption, key_of(&path)?, fs::metadata(&path)?.len());
+        }
+    }
+    Ok(backlog)
 }
 
 fn key_of(path: &Path) -> io::Result<Option<KeyId>> {

@@ -6,7 +6,11 @@ use super::{
     master_key::{check_rotation, seal_keys},
     old_keys,
 };
-use crate::{access_key, audit, credentials, discards, identity, objects, settings::encryption::EncryptionSettings};
+use crate::{
+    access_key, audit, credentials, discards, identity, objects,
+    settings::encryption::EncryptionSettings,
+    shared_clusters::{self, LOG_FOLDER, ROWS_FOLDER, SharedClusters},
+};
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,
@@ -67,6 +71,7 @@ pub(crate) struct RewriterDeps {
     pub node: Arc<Node>,
     pub rows: Arc<RocksRows>,
     pub log: Arc<FileLog>,
+    pub shared: Arc<SharedClusters>,
     pub audit: Arc<Audit>,
 }
 
@@ -209,10 +214,14 @@ impl Rewriter {
             return Err("the disk is nearly full".into());
         }
         log.rewrite_outdated_segments();
-        let rewritten = match audit_log.rewrite_outdated_file()? {
-            None => rows.rewrite_outdated_file()?,
-            rewritten => rewritten,
-        };
+        let stores = self.deps.shared.stores();
+        stores.iter().for_each(|store| store.log.rewrite_outdated_segments());
+        let mut rewritten = audit_log.rewrite_outdated_file()?;
+        for rows in std::iter::once(rows).chain(stores.iter().map(|store| &store.rows)) {
+            if rewritten.is_none() {
+                rewritten = rows.rewrite_outdated_file()?;
+            }
+        }
         Ok(rewritten.map_or(Step::Waiting, Step::Rewrote))
     }
 
@@ -233,7 +242,16 @@ impl Rewriter {
     /// Returns the size of the outdated files that the node can rewrite.
     fn measure(&self) -> Result<Backlog, BoxError> {
         let RewriterDeps { log_path, encryption, .. } = &self.deps;
-        let parts = [self.deps.rows.backlog()?, FileLog::backlog(log_path, encryption)?, self.deps.audit.backlog()?];
+        let mut parts =
+            vec![self.deps.rows.backlog()?, FileLog::backlog(log_path, encryption)?, self.deps.audit.backlog()?];
+        let stores = self.deps.shared.stores();
+        for folder in shared_clusters::store_folders(&self.deps.data)? {
+            parts.push(FileLog::backlog(&folder.join(LOG_FOLDER), encryption)?);
+            parts.push(match stores.iter().find(|store| store.folder == folder) {
+                Some(store) => store.rows.backlog()?,
+                None => old_keys::backlog(&folder.join(ROWS_FOLDER), encryption)?,
+            });
+        }
         Ok(Backlog {
             plain_bytes: parts.iter().map(|part| part.plain_bytes).sum(),
             old_key_bytes: parts.iter().map(|part| part.old_key_bytes).sum(),

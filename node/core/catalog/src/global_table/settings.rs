@@ -243,13 +243,13 @@ impl SharedSettings {
         }
     }
 
-    pub(super) fn merge(&mut self, known: &SharedSettings) {
+    pub(crate) fn merge(&mut self, known: &SharedSettings) {
         let newer: Vec<_> = known.newer_than(self).map(|(name, remote)| (name.clone(), remote.clone())).collect();
         self.0.extend(newer);
     }
 
     /// Returns the settings that are missing from `others` or have an older version there.
-    pub(super) fn newer_than(&self, others: &SharedSettings) -> impl Iterator<Item = (&SettingName, &Setting)> {
+    pub(crate) fn newer_than(&self, others: &SharedSettings) -> impl Iterator<Item = (&SettingName, &Setting)> {
         let is_newer = |name, setting: &Setting| others.0.get(name).is_none_or(|other| other.version < setting.version);
         self.0.iter().filter(move |(name, setting)| is_newer(*name, setting))
     }

@@ -8,7 +8,7 @@ mod remote_updates;
 
 pub(crate) use follow::next_step;
 
-use super::{scaling, tables::begin_deletion};
+use super::{scaling, strong_tables, tables::begin_deletion};
 use crate::{
     Billing, Catalog, CatalogRefusal, GlobalTable, GlobalTableChange, Outcome, ReplicaAction, ReplicaStatus,
     ReplicaUpdate, Stamp, StreamUpdate, StreamView, TableDescription, TableReplica, TableStatus, TableUpdate,
@@ -76,7 +76,11 @@ fn update_replicas(
     at: &Stamp,
 ) -> Result<Outcome, CatalogRefusal> {
     let (own, own_name) = local_region(catalog)?;
-    let mut table = TableDescription::clone(catalog.table_named(name)?);
+    let table = catalog.table_named(name)?.clone();
+    if catalog.replication.strong.get(table.id).is_some() {
+        return strong_tables::update_replica(catalog, &table, &update, (own, at.now_ms));
+    }
+    let mut table = TableDescription::clone(&table);
     let (mut global, is_first) = match catalog.regions().table(table.id) {
         Some(global) => (GlobalTable::clone(global), false),
         None => (new_group(catalog, table.id, group, (own, &own_name)), true),
@@ -99,12 +103,8 @@ fn update_replicas(
     }
     global.replicas.insert(region, replica);
     if is_first {
-        global.settings.record_changes(None, &table, (own, at.now_ms));
-        for (index, target) in scaling::write_targets(catalog, table.id) {
-            global.settings.record_scaling(index, Some(target), (own, at.now_ms));
-        }
-        let versions = global.settings.0.iter().map(|(name, setting)| (name.clone(), setting.version));
-        catalog.replication.adopted_settings.insert(table.id, versions.collect());
+        strong_tables::forget(catalog, table.id);
+        global.settings = record_all_settings(catalog, &table, (own, at.now_ms));
     }
     if let ReplicaAction::Create(settings) | ReplicaAction::Update(settings) = &update.action {
         global.settings.add_overrides(region, is_new, settings, (own, at.now_ms));
@@ -113,6 +113,22 @@ fn update_replicas(
     table.status = TableStatus::Updating;
     table.version += 1;
     Ok(Outcome::Table(catalog.put_table(table)))
+}
+
+/// Returns the shared settings of a table that becomes global, and records that the table has all of them.
+pub(super) fn record_all_settings(
+    catalog: &mut Catalog,
+    table: &TableDescription,
+    by: (RegionId, u64),
+) -> SharedSettings {
+    let mut settings = SharedSettings::default();
+    settings.record_changes(None, table, by);
+    for (index, target) in scaling::write_targets(catalog, table.id) {
+        settings.record_scaling(index, Some(target), by);
+    }
+    let versions = settings.0.iter().map(|(name, setting)| (name.clone(), setting.version));
+    catalog.replication.adopted_settings.insert(table.id, versions.collect());
+    settings
 }
 
 /// Turns a single-region table into a new global table with its own id (`group`). It is unrelated to any global table
@@ -193,7 +209,7 @@ fn disassociated_replica(
 }
 
 /// Rejects per-region setting overrides that name an unknown index or conflict with the table's billing mode.
-fn check_settings(table: &TableDescription, settings: &ReplicaSettings) -> Result<(), CatalogRefusal> {
+pub(super) fn check_settings(table: &TableDescription, settings: &ReplicaSettings) -> Result<(), CatalogRefusal> {
     let is_provisioned = matches!(table.billing, Billing::Provisioned { .. });
     for (name, reads) in &settings.reads {
         if let SettingName::Index(index) = name {
@@ -246,7 +262,7 @@ fn check_idle(
     Ok(())
 }
 
-fn unknown_region_message(catalog: &Catalog, region: &str) -> String {
+pub(super) fn unknown_region_message(catalog: &Catalog, region: &str) -> String {
     let linked: Vec<&str> = catalog.regions().linked().map(|region| region.name.as_str()).collect();
     let hint =
         if linked.is_empty() { ". Use `stator regions add` to link this cluster with other regions" } else { "" };
@@ -257,7 +273,7 @@ fn unknown_region_message(catalog: &Catalog, region: &str) -> String {
     )
 }
 
-fn replica_exists_message(table: &str) -> String {
+pub(super) fn replica_exists_message(table: &str) -> String {
     format!(
         "Failed to create a the new replica of table with name: \u{2018}{table}\u{2019} because one or more replicas \
          already existed as tables."
@@ -366,9 +382,9 @@ pub(super) fn apply_client_change(
 
 fn record_settings(catalog: &mut Catalog, before: &TableDescription, after: &TableDescription, at: &Stamp) {
     let own = catalog.regions().own();
-    if let Some((own, global)) = own.zip(catalog.replication.global_tables.get_mut(&after.id)) {
-        let settings = &mut Arc::make_mut(global).settings;
+    if let Some((own, settings)) = own.zip(catalog.replication.settings_mut(after.id)) {
         let version = settings.record_changes(Some(before), after, (own, at.now_ms));
+        let settings = settings.clone();
         let recorded = settings.0.iter().filter(|(_, setting)| setting.version == version);
         let adopted = catalog.replication.adopted_settings.entry(after.id).or_default();
         adopted.extend(recorded.map(|(name, _)| (name.clone(), version)));

@@ -228,6 +228,7 @@ fn unlink(catalog: &mut Catalog, id: RegionId, at: &Stamp) -> Result<Outcome, Re
     if !tables.is_empty() {
         return Err(RegionRefusal::HasReplicas { region: region.name.clone(), tables });
     }
+    super::strong_tables::check_unlink(catalog, id)?;
     // Revoke the link tokens that the region used, so that it cannot link again with them.
     let (cluster_id, name) = (region.cluster_id, region.name.clone());
     catalog.replication.region_tokens.retain(|_, token| token.cluster_id != Some(cluster_id));

@@ -8,10 +8,7 @@ use crate::{
 };
 use stator_aws::tags::TAGS_MAX;
 use stator_item::TableId;
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Applies an auto scaling change. For a global table, the settings for write capacity are also recorded for the other
 /// regions, because every region receives every write.
@@ -26,10 +23,10 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
     let outcome = change_scaling(catalog, change, at)?;
     if let Some(resource) = resource.filter(|resource| resource.capacity_kind == CapacityKind::Write)
         && let Some((own, dimension)) = catalog.regions().own().zip(catalog.dimension(&resource))
-        && let Some(global) = catalog.replication.global_tables.get_mut(&dimension.table)
+        && let Some(settings) = catalog.replication.settings_mut(dimension.table)
     {
         let target = catalog.per_table.scalable_targets.get(&dimension);
-        Arc::make_mut(global).settings.record_scaling(resource.index, target, (own, at.now_ms));
+        settings.record_scaling(resource.index, target, (own, at.now_ms));
     }
     Ok(outcome)
 }

@@ -1,6 +1,6 @@
 //! Creates, changes and deletes tables.
 
-use super::{capacity::Resource, global_indexes, global_tables, streams, table_update};
+use super::{capacity::Resource, global_indexes, global_tables, streams, strong_tables, table_update};
 use crate::{
     AcceleratorView, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, KeySpan,
     LocalIndex, LocalIndexSpec, ON_DEMAND_WARM, Outcome, Stamp, StreamLabel, SystemTable, TABLES_BUSY_MAX, TABLES_MAX,
@@ -181,6 +181,7 @@ impl Catalog {
             return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status });
         }
         global_tables::check_update(self, table.id, update)?;
+        strong_tables::check_update(self, table.id)?;
         self.check_busy_tables()?;
         let quotas = self.quotas();
         quotas.check_update(Resource::Table, &update.capacity())?;
@@ -227,6 +228,7 @@ impl Catalog {
         if table.global_indexes.iter().any(|index| !index.is_queryable()) {
             return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: TableStatus::Updating });
         }
+        strong_tables::check_deletion(self, table.id)?;
         let table = TableDescription::clone(table);
         if global_tables::start_replica_deletion(self, table.id)? {
             return Ok(Outcome::Table(Arc::new(TableDescription { status: TableStatus::Deleting, ..table })));
@@ -264,6 +266,7 @@ impl Catalog {
             // The table's resource policy stays until the table's backups are deleted.
             self.per_table.on_demand_switches.remove(&id);
             global_tables::on_table_deleted(self, id);
+            strong_tables::forget(self, id);
             self.per_table.scalable_targets.retain(|dimension, _| dimension.table != id);
             for index in &table.global_indexes {
                 self.per_table.insights.remove(&index.id);

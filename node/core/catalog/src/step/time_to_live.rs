@@ -19,6 +19,7 @@ pub(super) fn change(
     if table.status != TableStatus::Active {
         return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: table.status });
     }
+    super::strong_tables::check_time_to_live(catalog, table.id)?;
     let before = table.time_to_live.as_ref();
     check(before, &attribute, enabled)?;
     let is_interval_over = |before: &TimeToLive| before.changed_ms.saturating_add(CHANGE_INTERVAL_MS_MIN) <= at.now_ms;

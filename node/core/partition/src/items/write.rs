@@ -216,7 +216,7 @@ impl Images {
         let bytes_max = if is_accepted { u64::MAX } else { COLLECTION_BYTES_MAX };
         let collection_bytes = collection::change(table, key, (options, bytes_max), reader, &mut effects)?;
         let needs_both_images = reader.is_archived() || reader.has_destination();
-        let consumers = Consumers { table, is_global, needs_both_images };
+        let consumers = Consumers { table, is_global: reader.is_replicated(), needs_both_images };
         let record = consumers.exist().then(|| self.change_record((table, key), version, options.by)).flatten();
         effects.change = record.map(|record| consumers.reduce(record)).transpose()?;
         // The check of the change log's size limit ignores writes that are not applied yet, and those that a
@@ -290,7 +290,7 @@ impl Images {
 }
 
 /// Adds the global and vector index writes that this write will cause to the reply.
-fn add_global_writes(
+pub(crate) fn add_global_writes(
     table: &TableDescription,
     old: Option<&Image>,
     new: Option<&Image>,

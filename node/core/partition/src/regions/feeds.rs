@@ -27,6 +27,7 @@ use stator_commands::{
     global_indexes::Backfill,
     regions::{DescribeRegionFeeds, MoveRegionFeed, RegionFeedStatus, ReleaseLog, Replicate, Watermark},
     resize::Drain,
+    strong_tables::NO_REGION,
 };
 use stator_format::first_version;
 use stator_item::{IndexNumber, KeyPosition, RegionId, Timestamp};
@@ -192,8 +193,13 @@ pub(super) fn no_such_feed() -> Refusal {
 }
 
 impl Regions {
-    /// Returns the local region if the table is replicated to other regions.
+    /// Returns the local region if the table exchanges writes with other regions.
     pub(crate) fn region(&self) -> Option<RegionId> {
+        self.sender().filter(|region| *region != NO_REGION)
+    }
+
+    /// Like [`Regions::region`], but returns [`NO_REGION`] for a shared table.
+    pub(super) fn sender(&self) -> Option<RegionId> {
         self.0.as_ref().filter(|regions| !regions.sent.is_empty()).map(|regions| regions.own)
     }
 
@@ -269,7 +275,7 @@ impl Regions {
         });
         let (sent, floor_ms) = (sent.collect(), self.floor_ms());
         let regions = RegionsState { version, own: region, sent, watermarks, dropped, floor_ms, is_fenced: false };
-        if regions.sent.is_empty() && !known.is_empty() {
+        if regions.sent.is_empty() && !known.is_empty() && region != NO_REGION {
             at.delete_items(tombstones::bounds(at.progress.table, at.progress.span));
         }
         self.put(regions, at);

@@ -4,12 +4,12 @@ use super::Region;
 use crate::{
     error::TransportError,
     hello::Caller,
-    security::{Credentials, provider},
+    security::{Credentials, pinned_client_config, provider},
     trust_store::TrustStore,
 };
 use parking_lot::RwLock;
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::danger::HandshakeSignatureValid,
     crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature},
     server::danger::{ClientCertVerified, ClientCertVerifier},
@@ -17,7 +17,11 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, UnixTime};
 use stator_environment::RegionAddress;
 use stator_item::RegionId;
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 use tokio_util::sync::CancellationToken;
 
 /// The client certificate verifier. TLS consults it in every handshake, so a newly linked region can connect without a
@@ -46,6 +50,16 @@ impl CallerVerifier {
         }
         *self.credentials.write() = credentials;
         Ok(())
+    }
+
+    pub fn credentials(&self) -> Credentials {
+        self.credentials.read().clone()
+    }
+
+    /// Returns a TLS configuration for calls to any node of this cluster, or of those `regions` that are linked.
+    pub fn client_config(&self, regions: &BTreeSet<RegionId>) -> Result<Arc<ClientConfig>, TransportError> {
+        let of_regions = regions.iter().filter_map(|id| self.region(*id)).flat_map(|it| it.authorities.fingerprints());
+        pinned_client_config(of_regions.chain(self.own.fingerprints()).collect(), Some(&self.credentials()))
     }
 
     /// Identifies the caller by its certificate. Returns `None` if no trusted CA signed the certificate.

@@ -84,7 +84,7 @@ async fn unauthenticated_client_cannot_open_a_link() {
         .await
         .expect("a client without a certificate should be able to connect");
     let identity = Spec::node(2).identity();
-    let hello = LocalHandshake { identity: &identity, generation: 0 }.hello(NodeId(1), Lane::Forward);
+    let hello = LocalHandshake { identity: &identity, generation: 0, is_shared: false }.hello(NodeId(1), Lane::Forward);
     let first = Batch { hello: Some(hello), ..Batch::default() };
     let refused = LinkClient::new(channel).open(futures::stream::iter([first])).await;
     assert_eq!(refused.err().map(|status| status.code()), Some(Code::PermissionDenied));

@@ -105,7 +105,7 @@ async fn linked_region_cannot_join_or_open_a_node_link() {
     let joined = JoinClient::new(channel.clone()).join(request).await;
     assert_eq!(joined.err().map(|status| status.code()), Some(Code::PermissionDenied));
     let identity = Spec::node(2).identity();
-    let hello = LocalHandshake { identity: &identity, generation: 0 }.hello(NodeId(1), Lane::Forward);
+    let hello = LocalHandshake { identity: &identity, generation: 0, is_shared: false }.hello(NodeId(1), Lane::Forward);
     let first = Batch { hello: Some(hello), ..Batch::default() };
     let opened = LinkClient::new(channel).open(futures::stream::iter([first])).await;
     assert_eq!(opened.err().map(|status| status.code()), Some(Code::PermissionDenied));

@@ -22,9 +22,13 @@ use stator_commands::{
     archive::{ArchiveBarrier, ChainCursor, DescribeArchive},
 };
 use stator_environment::{Backoff, Buckets, Environment, ObjectError, Objects};
+use stator_global_tables_service::strong::StrongTables;
 use stator_item::TableId;
 use stator_mutants::{Mutant, first_only};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// Timeout for one command to all partitions of a table, or for one catalog change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,6 +63,7 @@ pub struct Archive {
     pub(crate) environment: Environment,
     pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) tables: Arc<dyn Tables>,
+    strong_tables: OnceLock<Arc<StrongTables>>,
     /// The random id that identifies this process in the archive's lease file.
     pub(crate) session: u64,
     pub(crate) lease: Mutex<LeaseObserver>,
@@ -88,11 +93,17 @@ impl Archive {
             environment,
             partition_client,
             tables,
+            strong_tables: OnceLock::new(),
             session,
             lease,
             compared: Mutex::default(),
             failure,
         })
+    }
+
+    /// Makes backups and exports of a strongly consistent global table wait for the writes of its other regions.
+    pub fn set_strong_tables(&self, tables: Arc<StrongTables>) {
+        _ = self.strong_tables.set(tables);
     }
 
     /// Returns the store at `location` with this node's encryption keys, or the cluster's own store for `None`.
@@ -143,6 +154,13 @@ impl Archive {
     /// Returns a timestamp that is at or after every write to the table acknowledged before the call, and before every
     /// write that starts after the call returns. Sends a write barrier command to all partitions to ensure this.
     pub async fn barrier_now(&self, table: TableId) -> Result<PointInTime, ArchiveError> {
+        if let Some(tables) = self.strong_tables.get()
+            && !tables.catch_up(table, self.deadline()).await
+        {
+            return Err(ArchiveError::NotYet(
+                "the table's replica in this region is not known to have all writes: see `stator status`",
+            ));
+        }
         let now_ms = self.environment.clock.wall_ms();
         let sum = |sum: PointInTime, one: PointInTime| PointInTime {
             at_ms: sum.at_ms.max(one.at_ms),

@@ -42,6 +42,15 @@ pub async fn list_regions(links: &Arc<Links>) -> Result<ListRegionsReply, Status
     Ok(ListRegionsReply { name: own.name, id: own.id.to_string(), regions: regions.await })
 }
 
+/// Makes this region's replica of a strongly consistent global table an ordinary table, without the other regions.
+pub async fn detach_table(links: &Links, name: &str) -> Result<(), Status> {
+    let table = links.node().catalog().table(name).map(|table| table.id);
+    let table =
+        table.ok_or_else(|| Status::not_found(format!("there is no table {name}: see `stator tables list`")))?;
+    let tables = links.strong_tables().ok_or_else(|| Status::unavailable("the node is starting: try again"))?;
+    tables.detach(table).await.map_err(|reason| Status::failed_precondition(format!("cannot detach {name}: {reason}")))
+}
+
 /// Removes the link to the region `name`, and notifies that region if it is reachable.
 pub async fn remove_region(links: &Arc<Links>, name: &str) -> Result<RemoveRegionReply, Status> {
     let node = links.node();

@@ -25,6 +25,7 @@ mod requests;
 mod service;
 mod sharing;
 mod split_tables;
+pub mod strong;
 
 pub use archives::call_archive;
 pub use backlog::{Backlog, backlogs};

@@ -14,12 +14,13 @@ use crate::{
     requests::{FORWARDED_MAX, ForwardedRequestHandler},
     service::RegionService,
     split_tables::SplitTables,
+    strong::{self, MemberHost, StrongTables},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::{CaChange, Catalog, Change, LinkedRegion, REGION_CONTACTS_MAX, RegionChange, TrustedAuthorities};
-use stator_cluster::{Deadline, Node};
+use stator_cluster::{Deadline, Node, PartitionClient};
 use stator_environment::{Network, RegionAddress, RegionError, RegionHandler, Service};
 use stator_item::RegionId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -86,6 +87,22 @@ impl Links {
     /// Sets the handler for the requests of [`call_archive`](crate::call_archive). A second call has no effect.
     pub fn serve_archive(&self, handler: Arc<dyn RegionHandler>) {
         let _ = self.service.archive_handler.set(handler);
+    }
+
+    /// Makes the node take part in its region's strongly consistent global tables. A second call has no effect.
+    pub fn start_strong_tables(&self, host: Arc<dyn MemberHost>, settings: strong::Settings, registry: &mut Registry) {
+        let start = || StrongTables::start((&self.node, &self.network), host, settings, registry);
+        self.service.strong_tables.get_or_init(start);
+    }
+
+    /// Returns the node's strongly consistent global tables, once it has started them.
+    pub fn strong_tables(&self) -> Option<&Arc<StrongTables>> {
+        self.service.strong_tables.get()
+    }
+
+    /// Returns a client that serves strongly consistent global tables too, and leaves everything else to `local`.
+    pub fn with_strong_tables(&self, local: Arc<dyn PartitionClient>) -> Arc<dyn PartitionClient> {
+        self.strong_tables().map_or(local.clone(), |tables| tables.client(local))
     }
 
     /// Returns the latest error of each linked region that this node cannot reach, by region name.

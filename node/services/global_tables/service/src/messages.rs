@@ -49,6 +49,8 @@ pub enum Message {
     Iam(Box<crate::iam::Request>),
     /// An encoded request to the backup service, for a restore into the sender's region.
     Archive(Bytes),
+    /// A request about a strongly consistent global table or its shared cluster.
+    Strong(Box<crate::strong::messages::Request>),
 }
 
 /// One region's view of a global table.
@@ -92,6 +94,7 @@ pub enum Answer {
     IamPage(Box<Page>),
     /// The encoded response of the backup service, or `None` if the regions do not share IAM.
     Archive(Secret<Option<Bytes>>),
+    Strong(crate::strong::messages::Response),
 }
 
 first_version!(1, Message => "cross-region message", Answer => "cross-region response");

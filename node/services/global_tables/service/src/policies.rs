@@ -45,7 +45,9 @@ impl Links {
 pub(crate) async fn authorize(node: &Node, access: &ReplicaAccess) -> Answer {
     let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_TIMEOUT)).await else { return catalog_unavailable() };
     let Some(identity) = catalog.identity() else { return catalog_unavailable() };
-    let table = global_table::table_of(&catalog, access.group).and_then(|(table, _)| catalog.table_by_id(table));
+    let strong = catalog.regions().strong().of_group(access.group).map(|(table, _)| table);
+    let table = strong.or_else(|| global_table::table_of(&catalog, access.group).map(|(table, _)| table));
+    let table = table.and_then(|table| catalog.table_by_id(table));
     let Some((table, stored)) = table.and_then(|table| Some((table, catalog.resource_policies().get(table.id, None)?)))
     else {
         return Answer::Done;

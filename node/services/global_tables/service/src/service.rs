@@ -7,6 +7,7 @@ use crate::{
     policies,
     requests::ForwardedRequestHandler,
     sharing, split_tables,
+    strong::StrongTables,
 };
 use bytes::Bytes;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
@@ -27,6 +28,8 @@ pub struct RegionService {
     pub(crate) client_handler: Arc<OnceLock<Arc<dyn ForwardedRequestHandler>>>,
     /// The handler for restores into other regions. Unset until the node has opened its archive.
     pub(crate) archive_handler: Arc<OnceLock<Arc<dyn RegionHandler>>>,
+    /// Unset until the node has started them.
+    pub(crate) strong_tables: Arc<OnceLock<Arc<StrongTables>>>,
 }
 
 impl RegionService {
@@ -46,6 +49,7 @@ impl RegionService {
             iam_writer,
             client_handler,
             archive_handler,
+            strong_tables: Arc::default(),
         }
     }
 
@@ -64,6 +68,10 @@ impl RegionService {
             Message::ListFormerReplicas => split_tables::list_former_replicas(&self.node.catalog(), from),
             Message::Iam(request) => iam::answer(&self.node, &self.iam_writer, from, *request).await,
             Message::Archive(request) => self.answer_archive(from, request).await,
+            Message::Strong(request) => match self.strong_tables.get() {
+                Some(tables) => tables.answer(from, *request).await.map_or_else(Answer::Refused, Answer::Strong),
+                None => Answer::Refused("the node is still starting".to_owned()),
+            },
         }
     }
 

@@ -67,7 +67,7 @@ impl Triggers {
         messages: &Messages,
         settings: &JobSettings,
         invoker: Arc<dyn Invoker>,
-        buckets: Arc<dyn Buckets>,
+        (partition_client, buckets): (Arc<dyn PartitionClient>, Arc<dyn Buckets>),
         faults: Option<Arc<Faults>>,
         registry: &mut Registry,
     ) -> Arc<Triggers> {
@@ -75,7 +75,7 @@ impl Triggers {
         node.run("trigger ages", report_ages(node.clone(), metrics.clone()));
         Arc::new(Triggers {
             node: node.clone(),
-            partition_client: node.partition_client(),
+            partition_client,
             messages: messages.clone(),
             invoker,
             buckets,

@@ -11,7 +11,7 @@ use crate::{
 use prometheus_client::registry::Registry;
 use stator_catalog::{Catalog, Resizes};
 use stator_cluster::{
-    Node,
+    Node, PartitionClient,
     progress::{PendingWork, WorkId, WorkKind},
 };
 use stator_environment::{BoxFuture, Buckets};
@@ -43,12 +43,13 @@ pub fn start_jobs(
     messaging: &mut Messaging,
     settings: &JobSettings,
     invoker: Arc<dyn Invoker>,
-    buckets: Arc<dyn Buckets>,
+    destinations: (Arc<dyn PartitionClient>, Arc<dyn Buckets>),
     faults: Option<Arc<Faults>>,
     registry: &mut Registry,
 ) {
     jobs.node.run("mappings", controller::run(jobs.node.clone(), jobs.poll_interval));
-    let triggers = Triggers::new(&jobs.node, &messaging.messages, settings, invoker.clone(), buckets, faults, registry);
+    let triggers =
+        Triggers::new(&jobs.node, &messaging.messages, settings, invoker.clone(), destinations, faults, registry);
     jobs.run_consumer(triggers.clone());
     kinesis::start(jobs, messaging, triggers);
     jobs.monitor(FunctionWork);

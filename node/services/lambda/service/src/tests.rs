@@ -163,7 +163,7 @@ impl Cluster {
                 &mut messaging,
                 &JobSettings::default(),
                 functions.clone(),
-                buckets,
+                (jobs.node.partition_client(), buckets),
                 None,
                 registry,
             );

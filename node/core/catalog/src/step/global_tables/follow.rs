@@ -75,15 +75,15 @@ pub(super) fn follow(
 /// Computes the next step of applying table settings that were changed in other regions. Returns `None` if the table is
 /// up to date or must wait for an operation in progress, and an error if a setting cannot be applied to this table.
 pub(crate) fn next_step(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<Step>, CatalogRefusal> {
-    let (Some(table), Some(global)) = (catalog.tables.get(&id), catalog.replication.global_tables.get(&id)) else {
+    let (Some(table), Some(settings)) = (catalog.tables.get(&id), catalog.replication.settings(id)) else {
         return Ok(None);
     };
     if table.status != TableStatus::Active || is_leaving(catalog, id) {
         return Ok(None);
     }
-    let own = catalog.regions().own().and_then(|own| global.settings.replica(own));
+    let own = catalog.regions().own().and_then(|own| settings.replica(own));
     let applied = catalog.replication.applied_overrides.get(&id).cloned().unwrap_or_default();
-    let pending = pending_settings(catalog, table, &global.settings, own, &applied);
+    let pending = pending_settings(catalog, table, settings, own, &applied);
     if pending.is_empty() {
         return Ok(None);
     }

@@ -71,13 +71,16 @@ fn check_no_orphaned_table_state(catalog: &Catalog) {
             "scalable target {dimension:?} outlived its table or index"
         );
     }
+    let global = |id| {
+        let strong = catalog.replication.strong.tables.get(id).map(|strong| &strong.global);
+        strong.or_else(|| catalog.replication.global_tables.get(id).map(|global| &**global))
+    };
     assert!(
-        catalog.replication.applied_overrides.keys().all(|id| catalog.replication.global_tables.contains_key(id)),
+        catalog.replication.applied_overrides.keys().all(|id| global(id).is_some()),
         "overrides of a deleted global table were not removed"
     );
     for (id, adopted) in &catalog.replication.adopted_settings {
-        let shared =
-            &catalog.replication.global_tables.get(id).expect("only global tables have adopted settings").settings;
+        let shared = &global(id).expect("only global tables have adopted settings").settings;
         assert!(adopted.keys().all(|name| shared.0.contains_key(name)), "{adopted:?}");
     }
 }

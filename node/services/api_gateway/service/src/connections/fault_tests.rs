@@ -127,7 +127,8 @@ impl Cluster {
             let (functions, mut messaging) =
                 (Functions::new(deps, registry), Messaging::new(jobs, &Default::default(), registry));
             let (settings, invoker) = (JobSettings::default(), functions.clone());
-            stator_lambda_service::start_jobs(jobs, &mut messaging, &settings, invoker, buckets, None, registry);
+            let destinations = (jobs.node.partition_client(), buckets);
+            stator_lambda_service::start_jobs(jobs, &mut messaging, &settings, invoker, destinations, None, registry);
             messaging.start(jobs, registry);
             functions
         });

@@ -232,7 +232,7 @@ fn render(table: &TableDescription, catalog: &Catalog, owner: &Owner, out: &mut 
     render::string("ACTIVE", replica.member("ReplicaStatus"));
     replica.end();
     for (_, other) in
-        catalog.regions().table(table.id).into_iter().flat_map(|global| global_tables::others(global, owner))
+        catalog.regions().replicas(table.id).into_iter().flat_map(|global| global_tables::others(global, owner))
     {
         let mut replica = Object::begin(replicas.element());
         render::string(&other.region, replica.member("RegionName"));

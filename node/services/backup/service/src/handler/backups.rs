@@ -189,6 +189,7 @@ pub(super) fn render_restore(
         global_counts: &BTreeMap::new(),
         owner: &handler.gateway.owner()?,
         global: None,
+        strong: None,
         may_disassociate: false,
         restore: Some(&restore),
         encryption: stator_catalog::encryption::EncryptionStatus::of_cluster(&handler.gateway.tables.catalog()),

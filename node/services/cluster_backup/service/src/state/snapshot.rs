@@ -231,7 +231,7 @@ fn table_settings(catalog: &Catalog, table: &Arc<TableDescription>) -> TableSett
     });
     let indexes = table.global_indexes.iter().filter(|index| index.is_maintained());
     let ids = indexes.map(|index| (index.name.clone(), index.id)).chain([(String::new(), table.id)]);
-    let has_replicas = |own| catalog.regions().table(table.id).is_some_and(|of| of.others(own).next().is_some());
+    let has_replicas = |own| catalog.regions().replicas(table.id).is_some_and(|of| of.others(own).next().is_some());
     let recovery_days = catalog.archive.recovery_days.get(&table.id).copied();
     // Leave out dropped chains and tables without recovery, so that routine backups cause no new snapshot.
     let chains = catalog.archive.chains_of(table.id).filter(|_| recovery_days.is_some());

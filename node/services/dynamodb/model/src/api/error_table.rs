@@ -232,6 +232,7 @@ impl From<Refusal> for ApiError {
             Refusal::StaleEpoch { .. }
             | Refusal::Retired { .. }
             | Refusal::NotLeader { .. }
+            | Refusal::StrongTable
             | Refusal::Unavailable(_) => ApiError::unavailable(),
             Refusal::TooOld | Refusal::DeadlinePassed => ApiError::internal(),
         }

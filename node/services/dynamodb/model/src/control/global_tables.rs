@@ -15,6 +15,7 @@ use stator_aws::{
 use stator_catalog::{
     GlobalTable, OnDemandLimit, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableClass, TableReplica,
     global_table::settings::{ReadCapacity, ReplicaSettings, SettingName},
+    strong_table::{NewRegions, StrongTable},
 };
 use stator_item::RegionId;
 use std::collections::BTreeMap;
@@ -120,30 +121,77 @@ pub(crate) fn settings_replication(members: Members<'_>) -> Result<Option<bool>,
     }
 }
 
-/// Parses `ReplicaUpdates`, which may create, update or delete one replica. The catalog checks later whether the update
-/// is possible.
-pub(crate) fn replica_update(members: Members<'_>) -> Result<Option<ReplicaUpdate>, ApiError> {
+/// What the members `ReplicaUpdates`, `GlobalTableWitnessUpdates` and `MultiRegionConsistency` ask for.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ReplicaRequest {
+    /// Creates, updates or deletes one replica.
+    One(ReplicaUpdate),
+    /// Makes the table a strongly consistent global table.
+    CreateStrong(NewRegions),
+    /// Deletes several regions at once, which only a strongly consistent global table allows.
+    DeleteAll {
+        /// The regions of the replicas.
+        replicas: Vec<String>,
+        /// The region of the witness.
+        witness: Option<String>,
+    },
+}
+
+/// The error text for several actions on a table that is not strongly consistent.
+pub const SEVERAL_ACTIONS: &str =
+    "Update table operation with more than one create or delete replica actions not allowed";
+
+/// Parses the members that change a table's regions. The catalog checks later whether the change is possible.
+pub(crate) fn replica_request(members: Members<'_>) -> Result<Option<ReplicaRequest>, ApiError> {
     let mut updates = Vec::new();
     for update in members.list("ReplicaUpdates").unwrap_or_default().iter().filter_map(Members::of) {
-        let actions = ["Create", "Update", "Delete", "Disassociate"];
-        let mut given = actions.into_iter().filter_map(|name| Some((name, update.structure(name)?)));
-        match (given.next(), given.next()) {
-            (None, _) => return Err(ApiError::validation(NO_ACTION)),
-            (Some(_), Some(_)) => {
-                return Err(ApiError::validation(
-                    "Update table operation with more than one type of replica actions not allowed.",
-                ));
-            }
-            (Some((name, action)), None) => updates.push(one_update(name, action)?),
+        let (name, action) = only_action(update, &["Create", "Update", "Delete", "Disassociate"])?;
+        updates.push(one_update(name, action)?);
+    }
+    let witness = members.list("GlobalTableWitnessUpdates").unwrap_or_default().iter().find_map(Members::of);
+    let witness = witness.map(|update| only_action(update, &["Create", "Delete"])).transpose()?;
+    let creates_witness = witness.is_some_and(|(name, _)| name == "Create");
+    let witness = witness.map(|(_, action)| action.text("RegionName").unwrap_or_default().to_owned());
+    let created = updates.iter().filter_map(|update| match &update.action {
+        ReplicaAction::Create(settings) => Some((update.region.clone(), settings.clone())),
+        _ => None,
+    });
+    let created: Vec<_> = created.collect();
+    let (actions, consistency) = (updates.len() + witness.iter().len(), members.text("MultiRegionConsistency"));
+    let only_deletes = !creates_witness && updates.iter().all(|update| update.action == ReplicaAction::Delete);
+    match consistency {
+        None | Some("EVENTUAL") if creates_witness => Err(ApiError::validation(
+            "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
+        )),
+        Some(_) if created.is_empty() => {
+            invalid("MultiRegionConsistency can only be specified with ReplicaUpdates that create a replica")
+        }
+        // Strong consistency needs exactly three regions, counting the table's own.
+        Some("STRONG") if actions != 2 || created.len() + usize::from(creates_witness) != 2 => {
+            Err(ApiError::validation(
+                "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
+            ))
+        }
+        Some("STRONG") => Ok(Some(ReplicaRequest::CreateStrong(NewRegions { replicas: created, witness }))),
+        _ if actions <= 1 && witness.is_none() => Ok(updates.pop().map(ReplicaRequest::One)),
+        _ if only_deletes => {
+            let replicas = updates.into_iter().map(|update| update.region).collect();
+            Ok(Some(ReplicaRequest::DeleteAll { replicas, witness }))
+        }
+        _ => Err(ApiError::validation(SEVERAL_ACTIONS)),
+    }
+}
+
+/// Returns the name and the members of the one action that an element of a list of updates must have.
+fn only_action<'a>(update: Members<'a>, names: &[&'static str]) -> Result<(&'static str, Members<'a>), ApiError> {
+    let mut given = names.iter().filter_map(|name| Some((*name, update.structure(name)?)));
+    match (given.next(), given.next()) {
+        (Some(action), None) => Ok(action),
+        (None, _) => Err(ApiError::validation(NO_ACTION)),
+        _ => {
+            Err(ApiError::validation("Update table operation with more than one type of replica actions not allowed."))
         }
     }
-    check_consistency(members, &updates)?;
-    if updates.len() > 1 {
-        return Err(ApiError::validation(
-            "Update table operation with more than one create or delete replica actions not allowed",
-        ));
-    }
-    Ok(updates.pop())
 }
 
 fn one_update(name: &str, action: Members<'_>) -> Result<ReplicaUpdate, ApiError> {
@@ -195,30 +243,18 @@ fn read_capacity(members: Members<'_>) -> Result<ReadCapacity, ApiError> {
     Ok(ReadCapacity { units: units.and_then(|units| u64::try_from(units).ok()), on_demand: on_demand.transpose()? })
 }
 
-/// Rejects multi-Region strong consistency, which Stator does not support.
-fn check_consistency(members: Members<'_>, updates: &[ReplicaUpdate]) -> Result<(), ApiError> {
-    let created = updates.iter().filter(|update| matches!(update.action, ReplicaAction::Create(_)));
-    let created: Vec<&str> = created.map(|update| update.region.as_str()).collect();
-    let witnesses = members.list("GlobalTableWitnessUpdates").unwrap_or_default().len();
-    let consistency = members.text("MultiRegionConsistency");
-    if witnesses > 0 && consistency != Some("STRONG") {
-        return Err(ApiError::validation(
-            "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
-        ));
-    }
-    match consistency {
-        Some(_) if created.is_empty() => {
-            invalid("MultiRegionConsistency can only be specified with ReplicaUpdates that create a replica")
-        }
-        // Strong consistency needs exactly three regions, counting the table's own.
-        Some("STRONG") if created.len() + witnesses != 2 => Err(ApiError::validation(
-            "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
-        )),
-        Some("STRONG") => Err(ApiError::Validation(format!(
-            "Unsupported Region(s) specified for global tables with MultiRegionConsistency set to STRONG: [{}].",
-            created.join(", ")
-        ))),
-        _ => Ok(()),
+/// Writes the members that only a strongly consistent global table has.
+pub(crate) fn write_consistency(strong: &StrongTable, table: &mut Object<'_>) {
+    render::string("STRONG", table.member("MultiRegionConsistency"));
+    // AWS has no status for a witness whose creation has failed.
+    let is_shown = |witness: &&TableReplica| !matches!(witness.status, ReplicaStatus::Gone | ReplicaStatus::Failed(_));
+    if let Some(witness) = strong.witness.as_ref().filter(is_shown) {
+        let mut list = List::begin(table.member("GlobalTableWitnesses"));
+        let mut object = Object::begin(list.element());
+        render::string(&witness.region, object.member("RegionName"));
+        render::string(status(witness).0, object.member("WitnessStatus"));
+        object.end();
+        list.end();
     }
 }
 

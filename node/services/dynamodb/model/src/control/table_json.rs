@@ -16,6 +16,7 @@ use stator_catalog::{
     TableClass, TableDescription, TableSpec, TableStatus, Throughput, VectorSchema,
     archive::{Restore, RestoreSource},
     encryption::EncryptionStatus,
+    strong_table::StrongTable,
 };
 use stator_commands::items::IndexCount;
 use stator_item::{IndexNumber, TableId};
@@ -42,6 +43,8 @@ pub struct TableView<'a> {
     pub owner: &'a Owner,
     /// The global table that this table is a replica of, or `None` if the table exists only in this region.
     pub global: Option<&'a GlobalTable>,
+    /// The table's state if that global table is strongly consistent.
+    pub strong: Option<&'a StrongTable>,
     /// Whether this region's replica may leave the global table and continue as a standalone table (disassociation).
     pub may_disassociate: bool,
     /// The restore that is creating the table, if any.
@@ -148,7 +151,10 @@ impl TableView<'_> {
         }
         list.end();
         render::string(MODE.1, object.member(MODE.0));
-        render::flag(!self.may_disassociate, object.member("DisassociationProtectionEnabled"));
+        match self.strong {
+            Some(strong) => global_tables::write_consistency(strong, object),
+            None => render::flag(!self.may_disassociate, object.member("DisassociationProtectionEnabled")),
+        }
     }
 
     fn indexes(&self, object: &mut Object<'_>) {

@@ -383,6 +383,7 @@ fn rendered_global_table(
         global_counts: &BTreeMap::new(),
         owner: &owner,
         global,
+        strong: None,
         may_disassociate: false,
         encryption: None,
         restore: None,

@@ -6,13 +6,14 @@ use crate::{
         operation::{TableReference, model},
     },
     control::{
-        global_indexes, global_tables,
+        global_indexes,
+        global_tables::{self, ReplicaRequest},
         table_members::{self, invalid},
         vector_indexes,
     },
 };
 use stator_aws::reader::{self, Member, Structure};
-use stator_catalog::{Change, GlobalTableChange, ReplicaUpdate, TableUpdate};
+use stator_catalog::{Change, GlobalTableChange, TableUpdate};
 
 static INPUT: Structure = Structure {
     name: "UpdateTableInput",
@@ -47,8 +48,8 @@ pub struct UpdateTable {
     pub table: TableReference,
     /// The requested changes to the table's settings, indexes and stream.
     pub update: TableUpdate,
-    /// The `ReplicaUpdates` member. If set, the request has no other changes.
-    pub replica: Option<ReplicaUpdate>,
+    /// The change to the table's regions. If set, the request has no other changes.
+    pub replica: Option<ReplicaRequest>,
     /// The `DisassociationProtectionEnabled` member. If set, the request has no other changes.
     pub disassociation_protection: Option<bool>,
 }
@@ -59,7 +60,7 @@ impl UpdateTable {
         let request = reader::read_named(body, &INPUT)?;
         let members = request.members();
         let table = TableReference::read(members)?;
-        let replica = global_tables::replica_update(members)?;
+        let replica = global_tables::replica_request(members)?;
         let (on_demand_read, on_demand_write) = table_members::on_demand_throughput(members)?;
         let (warm_read_units, warm_write_units) = table_members::warm_throughput(members)?;
         let update = TableUpdate {
@@ -99,18 +100,20 @@ impl UpdateTable {
     }
 
     /// Returns the catalog change for this request. `group` is a random id that identifies the table across regions if
-    /// this request turns it into a global table.
-    pub fn change(self, group: u128) -> Change {
+    /// this request turns it into a global table. Returns `None` for a request that starts or ends a strongly consistent
+    /// global table, which involves more than this region's catalog.
+    pub fn change(self, group: u128) -> Option<Change> {
         let table = self.table.name;
         let change = match (self.replica, self.disassociation_protection) {
-            (Some(update), _) => GlobalTableChange::UpdateReplicas { table, update, group },
+            (Some(ReplicaRequest::One(update)), _) => GlobalTableChange::UpdateReplicas { table, update, group },
+            (Some(_), _) => return None,
             (None, Some(enabled)) => GlobalTableChange::ProtectReplica { table, enabled },
             (None, None) => {
                 let (update, avoid) = (Box::new(self.update), Vec::new());
-                return Change::UpdateTable { name: table, update, partitions: None, avoid };
+                return Some(Change::UpdateTable { name: table, update, partitions: None, avoid });
             }
         };
-        Change::GlobalTable(Box::new(change))
+        Some(Change::GlobalTable(Box::new(change)))
     }
 }
 

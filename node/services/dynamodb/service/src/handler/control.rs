@@ -14,7 +14,7 @@ use stator_catalog::{
     loading::is_loading,
     stream_tags,
 };
-use stator_cluster::CatalogPredicate;
+use stator_cluster::{CatalogPredicate, ChangeError};
 use stator_dynamodb_model::{
     api::{
         ApiError, Operation,
@@ -23,7 +23,9 @@ use stator_dynamodb_model::{
     control::{
         ChangeTags, CreateTable, DeleteTable, DescribeContributorInsights, DescribeEndpoints, DescribeLimits,
         DescribeTable, DescribeTimeToLive, ListContributorInsights, ListTables, ListTags, PolicyResource, TableView,
-        UpdateContributorInsights, UpdateTable, UpdateTimeToLive, table_json::Reply,
+        UpdateContributorInsights, UpdateTable, UpdateTimeToLive,
+        global_tables::{ReplicaRequest, SEVERAL_ACTIONS},
+        table_json::Reply,
     },
 };
 use stator_gateway::{Allowed, Authorized, Context, Keys};
@@ -72,18 +74,55 @@ fn authorize_creation(handler: &OperationHandler<'_>, input: &CreateTable) -> Re
 pub(super) async fn update_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = UpdateTable::parse(handler.body)?;
     let Authorized { allowed, resource: found } = handler.find_table(&input.table).await?;
-    if let (Some(table), Some(update)) = (found, &input.replica) {
-        replica_policies::authorize(handler, &table, update).await?;
+    if let (Some(table), Some(request)) = (&found, &input.replica) {
+        replica_policies::authorize(handler, table, request).await?;
     }
-    let group = handler.gateway.environment.random.next_u128();
-    let replica = input.replica.clone();
-    let table = match (change_table(handler, allowed, input.change(group)).await, replica) {
-        (Err(error), Some(update)) => return Err(replica_error(handler, &update, error).await),
-        (outcome, _) => outcome?,
+    let (group, name) = (handler.gateway.environment.random.next_u128(), input.table.name.clone());
+    let table = match (input.replica.clone(), input.change(group)) {
+        (Some(ReplicaRequest::One(update)), Some(change)) => match change_table(handler, allowed, change).await {
+            Ok(table) => table,
+            Err(error) => return Err(replica_error(handler, &update, error).await),
+        },
+        (_, Some(change)) => change_table(handler, allowed, change).await?,
+        (request, None) => {
+            let (table, request) = found.zip(request).ok_or_else(|| ApiError::table_not_found(&name))?;
+            Box::pin(change_strong_table(handler, allowed, table, request)).await?
+        }
     };
     handler.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Updating)).await;
     let counts = count_items(handler, allowed, &table).await;
     render_table(handler, &table, None, None, &counts, Reply::TableDescription)
+}
+
+/// Starts or ends a strongly consistent global table.
+async fn change_strong_table(
+    handler: &mut OperationHandler<'_>,
+    allowed: Allowed,
+    table: Arc<TableDescription>,
+    request: ReplicaRequest,
+) -> Result<Arc<TableDescription>, ApiError> {
+    let refused = |error| match error {
+        ChangeError::Refused(refusal) => ApiError::from(refusal),
+        ChangeError::DeadlinePassed => ApiError::internal(),
+    };
+    let tables = handler.service.links.as_ref().and_then(|links| links.get(allowed).strong_tables());
+    let tables = tables.ok_or_else(ApiError::unavailable)?;
+    match request {
+        ReplicaRequest::CreateStrong(regions) => {
+            let change = tables.plan_creation(&table, regions).await.map_err(refused)?;
+            change_table(handler, allowed, change).await
+        }
+        ReplicaRequest::DeleteAll { replicas, witness }
+            if handler.newest_catalog().await.regions().strong().tables.contains_key(&table.id) =>
+        {
+            tables.remove(table.id, (&replicas, witness.as_ref()), handler.deadline).await.map_err(refused)?;
+            Ok(handler.gateway.tables.catalog().table_by_id(table.id).cloned().unwrap_or(table))
+        }
+        ReplicaRequest::DeleteAll { witness: Some(region), .. } => {
+            Err(ApiError::Validation(no_replica_message(&region)))
+        }
+        _ => Err(ApiError::validation(SEVERAL_ACTIONS)),
+    }
 }
 
 /// Gives the error for a missing replica the text that DynamoDB uses for a table without any replicas. Terraform's
@@ -93,7 +132,7 @@ async fn replica_error(handler: &OperationHandler<'_>, update: &ReplicaUpdate, e
     let is_missing = matches!(update.action, ReplicaAction::Update(_) | ReplicaAction::Delete)
         && error == ApiError::Validation(no_replica_message(&update.region));
     let Some(table) = handler.table.as_ref().filter(|_| is_missing) else { return error };
-    if handler.newest_catalog().await.regions().table(table.id).is_some() {
+    if handler.newest_catalog().await.regions().replicas(table.id).is_some() {
         return error;
     }
     ApiError::validation(
@@ -254,7 +293,6 @@ fn render_table(
     let now_ms = handler.gateway.environment.clock.wall_ms();
     let Counts { items: counts, global: global_counts } = counts;
     let catalog = handler.gateway.tables.catalog();
-    let global = catalog.regions().table(table.id).map(|global| &**global);
     let may_disassociate = catalog.regions().may_disassociate(table.id);
     let restore = catalog.archive.restore(table.id).map(|restore| &**restore);
     let view = TableView {
@@ -264,7 +302,8 @@ fn render_table(
         counts,
         global_counts,
         owner: &owner,
-        global,
+        global: catalog.regions().replicas(table.id),
+        strong: catalog.regions().strong().tables.get(&table.id).map(|strong| &**strong),
         may_disassociate,
         restore,
         encryption: stator_catalog::encryption::EncryptionStatus::of_cluster(&catalog),

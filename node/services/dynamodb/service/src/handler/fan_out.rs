@@ -100,6 +100,8 @@ pub(crate) async fn pages(
     deadline: Deadline,
 ) -> Result<(), ApiError> {
     let table_id = paging.table_id(table);
+    let other_cluster = client.for_pages(table_id, consistency(read));
+    let client = other_cluster.as_deref().unwrap_or(client);
     // A Query seldom reaches a second partition, so the nodes of those admit it only when it does.
     let scanned = paging.remaining_span().into_iter().flat_map(|span| partitions(client, table_id, span).skip(1));
     let starts = paging.next_position().into_iter().chain(scanned.map(|partition| partition.span.first));

@@ -8,8 +8,10 @@ use super::{
     authorization::{TableResource, action},
 };
 use stator_aws::arn::Owner;
-use stator_catalog::{Catalog, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription};
-use stator_dynamodb_model::api::ApiError;
+use stator_catalog::{
+    Catalog, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription, strong_table::NewRegions,
+};
+use stator_dynamodb_model::{api::ApiError, control::global_tables::ReplicaRequest};
 use stator_gateway::{Allowed, Resource, find_tag};
 use stator_global_tables_service::{Access, Principal, ReplicaAccess};
 
@@ -30,8 +32,30 @@ impl Resource for Replica<'_> {
     }
 }
 
-/// Fails unless the caller's policies allow `update`, and no policy of `table` or of the affected replica denies it.
+/// Fails unless the caller may make every change that `request` asks for.
 pub(crate) async fn authorize(
+    handler: &OperationHandler<'_>,
+    table: &TableDescription,
+    request: &ReplicaRequest,
+) -> Result<(), ApiError> {
+    let (rights, source) = (Rights(handler.call), TableResource::Described { table, index: None });
+    match request {
+        ReplicaRequest::One(update) => authorize_update(handler, table, update).await,
+        ReplicaRequest::CreateStrong(NewRegions { replicas, witness }) => {
+            replicas.iter().try_for_each(|(region, _)| authorize_creation(rights, &Replica { table, region }))?;
+            witness.iter().try_for_each(|_| rights.check_unrestricted(&["CreateGlobalTableWitness"], &source))
+        }
+        ReplicaRequest::DeleteAll { replicas, witness } => {
+            for region in replicas.iter().cloned() {
+                authorize_update(handler, table, &ReplicaUpdate { region, action: ReplicaAction::Delete }).await?;
+            }
+            witness.iter().try_for_each(|_| rights.check_unrestricted(&["DeleteGlobalTableWitness"], &source))
+        }
+    }
+}
+
+/// Fails unless the caller's policies allow `update`, and no policy of `table` or of the affected replica denies it.
+async fn authorize_update(
     handler: &OperationHandler<'_>,
     table: &TableDescription,
     update: &ReplicaUpdate,
@@ -49,7 +73,7 @@ pub(crate) async fn authorize(
     let Some(identity) = handler.call.identity()? else { return Ok(()) };
     let (caller, has_boundary) = (&identity.caller, identity.permissions.boundary.is_some());
     // No check is needed if the replica does not exist, because the catalog rejects the update.
-    let Some((own, global)) = catalog.regions().own().zip(catalog.regions().table(table.id)) else { return Ok(()) };
+    let Some((own, global)) = catalog.regions().own().zip(catalog.regions().replicas(table.id)) else { return Ok(()) };
     let Some((region, replica)) = global.others(own).find(|(_, replica)| replica.region == update.region) else {
         return Ok(());
     };

@@ -163,7 +163,7 @@ fn start(
         .filter(|table| matches!(table.status, TableStatus::Active | TableStatus::Updating));
     let table = table.cloned().ok_or_else(|| CatalogRefusal::NoSuchTable(request.table.clone()))?;
     let invalid = |text: &str| Err(CatalogRefusal::Invalid(text.to_owned()));
-    if catalog.regions().table(table.id).is_some() {
+    if catalog.regions().replicas(table.id).is_some() {
         return invalid("Bulk operations are not supported for global tables");
     }
     if request.settings.is_accelerated && table.vector_indexes().next().is_some() {

@@ -101,6 +101,7 @@ fn describe_table_reports_provisioned_throughput_after_update() {
     let less =
         json!({"TableName": "music", "ProvisionedThroughput": {"ReadCapacityUnits": 4, "WriteCapacityUnits": 7}});
     let update = UpdateTable::parse(less.to_string().as_bytes()).expect("the request should be valid").change(1);
+    let update = update.expect("a change of the catalog");
     for change in [Change::TableReady { id, version: 1 }, update] {
         catalog.step(change, &Stamp { now_ms: 1_750 }).expect("the catalog should accept the change");
     }
@@ -131,6 +132,7 @@ fn recreated_table_has_a_new_table_id() {
             global_counts: &BTreeMap::new(),
             owner: &owner,
             global: None,
+            strong: None,
             may_disassociate: false,
             encryption: None,
             restore: None,

@@ -137,6 +137,7 @@ fn describe_table_reports_global_index_with_its_size() {
         global_counts: &global_counts,
         owner: &owner,
         global: None,
+        strong: None,
         may_disassociate: false,
         encryption: None,
         restore: None,

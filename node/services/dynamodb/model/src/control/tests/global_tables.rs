@@ -1,6 +1,8 @@
 //! Tests of global tables: request validation, replica descriptions and the legacy 2017.11.29 operations.
 
 use super::*;
+use crate::control::global_tables::ReplicaRequest;
+use stator_catalog::strong_table::NewRegions;
 use stator_catalog::{
     OnDemandLimit, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableClass, TableReplica, TableUpdate,
     global_table::settings::{ReadCapacity, ReplicaSettings, SettingName, SharedSettings},
@@ -21,10 +23,32 @@ fn update_table_parses_replica_create_and_delete() {
     let create = ReplicaAction::Create(ReplicaSettings::default());
     for (name, action) in [("Create", create), ("Delete", ReplicaAction::Delete)] {
         let update = ReplicaUpdate { region: "eu-west-1".to_owned(), action };
-        assert_eq!(parsed(json!({"ReplicaUpdates": [{name: region}]})).map(|input| input.replica), Ok(Some(update)));
+        assert_eq!(
+            parsed(json!({"ReplicaUpdates": [{name: region}]})).map(|input| input.replica),
+            Ok(Some(ReplicaRequest::One(update)))
+        );
     }
     let eventual = json!({"ReplicaUpdates": [{"Create": region}], "MultiRegionConsistency": "EVENTUAL"});
     assert!(parsed(eventual).is_ok());
+}
+
+#[test]
+fn update_table_parses_the_start_and_the_end_of_a_strongly_consistent_table() {
+    let action = |name: &str, region: &str| json!({name: {"RegionName": region}});
+    let request = |changes| parsed(changes).map(|input| input.replica.expect("a change of regions"));
+    let (replicas, witness) =
+        (vec![("eu-west-1".to_owned(), ReplicaSettings::default())], Some("eu-west-2".to_owned()));
+    let create = json!({
+        "ReplicaUpdates": [action("Create", "eu-west-1")],
+        "GlobalTableWitnessUpdates": [action("Create", "eu-west-2")],
+        "MultiRegionConsistency": "STRONG",
+    });
+    assert_eq!(request(create), Ok(ReplicaRequest::CreateStrong(NewRegions { replicas, witness: witness.clone() })));
+    let delete = json!({
+        "ReplicaUpdates": [action("Delete", "eu-west-1")],
+        "GlobalTableWitnessUpdates": [action("Delete", "eu-west-2")],
+    });
+    assert_eq!(request(delete), Ok(ReplicaRequest::DeleteAll { replicas: vec!["eu-west-1".to_owned()], witness }));
 }
 
 #[test]
@@ -40,7 +64,10 @@ fn update_table_parses_per_replica_overrides() {
     let reads = [(SettingName::Billing, units), (SettingName::Index("by-at".into()), unlimited)];
     let settings = ReplicaSettings { reads: reads.into(), class: Some(TableClass::StandardInfrequentAccess) };
     let update = ReplicaUpdate { region: "eu-west-1".to_owned(), action: ReplicaAction::Update(settings) };
-    assert_eq!(parsed(json!({"ReplicaUpdates": [{"Update": own}]})).map(|input| input.replica), Ok(Some(update)));
+    assert_eq!(
+        parsed(json!({"ReplicaUpdates": [{"Update": own}]})).map(|input| input.replica),
+        Ok(Some(ReplicaRequest::One(update)))
+    );
 }
 
 #[test]
@@ -70,9 +97,12 @@ fn invalid_replica_updates_are_rejected() {
             "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
         ),
         (
-            json!({"ReplicaUpdates": two, "MultiRegionConsistency": "STRONG"}),
-            "Unsupported Region(s) specified for global tables with MultiRegionConsistency set to STRONG: [eu-west-1, \
-             eu-west-2].",
+            json!({"ReplicaUpdates": two, "GlobalTableWitnessUpdates": one, "MultiRegionConsistency": "STRONG"}),
+            "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
+        ),
+        (
+            json!({"ReplicaUpdates": one, "GlobalTableWitnessUpdates": [{"Delete": region}]}),
+            "Update table operation with more than one create or delete replica actions not allowed",
         ),
         (
             json!({"ReplicaUpdates": one, "GlobalTableWitnessUpdates": one}),

@@ -16,7 +16,8 @@ fn merged(members: &[&Json]) -> Json {
 fn updated(catalog: &Catalog, changes: &Json) -> Result<(), String> {
     let invalid = "ValidationException: One or more parameter values were invalid: ";
     let step = |change| Ok(catalog.clone().step(change, &Stamp { now_ms: 1_750 })?);
-    let done: Result<Outcome, ApiError> = parse(changes.clone()).and_then(|update| step(update.change(1)));
+    let done: Result<Outcome, ApiError> =
+        parse(changes.clone()).and_then(|update| step(update.change(1).expect("a change of the catalog")));
     done.map(drop).map_err(|error| text(error).replace(invalid, ""))
 }
 

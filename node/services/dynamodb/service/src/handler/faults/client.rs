@@ -222,6 +222,10 @@ impl PartitionClient for FaultyClient {
         self.inner.admitting_node(table, position)
     }
 
+    fn for_pages(&self, table: TableId, consistency: Consistency) -> Option<Arc<dyn PartitionClient>> {
+        self.inner.for_pages(table, consistency)
+    }
+
     fn caches_pages(&self, table: TableId, consistency: Consistency) -> bool {
         self.inner.caches_pages(table, consistency)
     }

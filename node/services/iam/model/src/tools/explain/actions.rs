@@ -7,10 +7,12 @@ use stator_policy::Action;
 const READS: [&str; 5] = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
 
 /// The DynamoDB actions that are not the name of an operation.
-const OTHER_ACTIONS: [&str; 10] = [
+const OTHER_ACTIONS: [&str; 12] = [
     "BulkPutItems",
     "ConditionCheckItem",
+    "CreateGlobalTableWitness",
     "CreateTableReplica",
+    "DeleteGlobalTableWitness",
     "DeleteTableReplica",
     "DisassociateTableReplica",
     "PartiQLDelete",
