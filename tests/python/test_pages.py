@@ -104,6 +104,25 @@ def test_scan_pagination_returns_every_item_once(client, filled):
     assert sorted(numbers(items)) == list(range(ROWS))
 
 
+def test_scan_of_local_index_returns_every_item_when_pages_end_inside_a_partition_key(client, table_name):
+    """Each index key sorts before the table's sort key, so a page must not resume at the latter."""
+    schema = [{"AttributeName": "h", "KeyType": "HASH"}, {"AttributeName": "r", "KeyType": "RANGE"}]
+    index = [schema[0], {"AttributeName": "l", "KeyType": "RANGE"}]
+    client.create_table(
+        TableName=table_name,
+        KeySchema=schema,
+        AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in "hrl"],
+        LocalSecondaryIndexes=[{"IndexName": "by-l", "KeySchema": index, "Projection": {"ProjectionType": "ALL"}}],
+        BillingMode="PAY_PER_REQUEST",
+    )
+    client.get_waiter("table_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1})
+    written = [{"h": {"S": h}, "r": {"S": f"z{number}"}, "l": {"S": f"a{number}"}} for h in "xy" for number in range(3)]
+    client.batch_write_item(RequestItems={table_name: [{"PutRequest": {"Item": item}} for item in written]})
+    arguments = {"TableName": table_name, "IndexName": "by-l", "ConsistentRead": True}
+    items, _ = all_items(client, "scan", **arguments, PaginationConfig={"PageSize": 1})
+    assert sorted(items, key=lambda item: (item["h"]["S"], item["r"]["S"])) == written
+
+
 def test_parallel_scan_returns_every_item_once(client, table):
     names = [f"h{number}" for number in range(50)]
     for start in (0, 25):

@@ -99,6 +99,10 @@ impl Paging {
     ) -> Paging {
         let (index, backward) = (template.index, template.backward);
         let next = match (&read_range, &after) {
+            // A local index orders the entries of a token by its own sort key, not by the item's position.
+            (PageRange::Span(_), Some(after)) if index != IndexNumber::ITEMS => {
+                Some(after.key.position().token().start())
+            }
             (PageRange::Span(_), Some(after)) => Some(after.key_position(template.hash_parts())),
             (PageRange::Span(span), None) => Some(span.first),
             (range, after) => PageKeys { index, range, after: after.as_ref(), from: None, backward }.query_start(),
