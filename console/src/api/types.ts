@@ -67,7 +67,10 @@ export interface TableDescription {
   StreamSpecification?: { StreamEnabled: boolean; StreamViewType?: StreamViewType };
   LatestStreamArn?: string;
   DeletionProtectionEnabled?: boolean;
-  Replicas?: { RegionName: string; ReplicaStatus?: string }[];
+  /** The replicas in the other regions. */
+  Replicas?: { RegionName: string; ReplicaStatus?: string; ReplicaStatusDescription?: string }[];
+  MultiRegionConsistency?: "EVENTUAL" | "STRONG";
+  GlobalTableWitnesses?: { RegionName: string; WitnessStatus: string }[];
   RestoreSummary?: {
     SourceTableArn?: string;
     SourceBackupArn?: string;

@@ -32,7 +32,7 @@ const COLUMNS: Column<ListedConflict>[] = [
 
 export function ConflictsCard({ linkedRegion }: { linkedRegion: string }) {
   const [chosen, choose] = useQueryParameter("table");
-  // ListGlobalTables is always empty, but the status has a verification for each global table.
+  // ListGlobalTables is always empty, but the status has a verification for each eventually consistent one.
   const cluster = useResource("", (signal) => describeCluster({}, signal), clusterPollMs(POLL_MS));
   const names = cluster.data?.status?.verifications.map(({ table }) => table) ?? [];
   const tables = [...new Set(chosen ? [...names, chosen] : names)].sort();
@@ -49,8 +49,8 @@ export function ConflictsCard({ linkedRegion }: { linkedRegion: string }) {
       ) : (
         <Loaded resource={cluster} label="Loading global tables">
           {() => (
-            <Empty icon={Table2} title="No global tables yet">
-              A table appears here once it has an active replica. To create one, run{" "}
+            <Empty icon={Table2} title="No eventually consistent global tables">
+              Strongly consistent tables have no conflicts. To add a replica, open a table's Replicas tab, or run{" "}
               <code>
                 aws dynamodb update-table --table-name NAME --replica-updates 'Create={`{RegionName=${linkedRegion}}`}'
               </code>

@@ -1,17 +1,13 @@
 import "./regions.css";
 import { Globe } from "lucide-preact";
-import { admin } from "../../api/admin.ts";
 import { config } from "../../api/session.ts";
-import {
-  type LinkedRegion,
-  ListRegionsReplySchema,
-  ListRegionsRequestSchema,
-} from "../../generated/stator/admin_pb.ts";
+import type { LinkedRegion } from "../../generated/stator/admin_pb.ts";
 import { count, counted, duration } from "../../ui/format.ts";
 import { useResource } from "../../ui/hooks.ts";
 import { Badge, Card, Page, Properties } from "../../ui/layout.tsx";
 import { Empty, Loaded, Notice, TextWithCode, type Tone } from "../../ui/states.tsx";
 import { ConflictsCard } from "./ConflictsCard.tsx";
+import { listRegions } from "./replicas.ts";
 
 const POLL_MS = 5_000;
 
@@ -25,8 +21,7 @@ export default function RegionsPage() {
 }
 
 function Regions() {
-  const load = (signal: AbortSignal) => admin([ListRegionsRequestSchema, ListRegionsReplySchema], {}, { signal });
-  const resource = useResource("", load, POLL_MS);
+  const resource = useResource("", listRegions, POLL_MS);
   return (
     <Loaded resource={resource} label="Contacting the regions">
       {({ name, regions }) =>

@@ -4,4 +4,5 @@ import { lazy } from "../../ui/lazy.tsx";
 
 export const globalTables: Service = {
   sections: [{ path: "/regions", title: "Regions", icon: Globe, component: lazy(() => import("./RegionsPage.tsx")) }],
+  tableTabs: [{ path: "replicas", title: "Replicas", component: lazy(() => import("./ReplicasTab.tsx")) }],
 };

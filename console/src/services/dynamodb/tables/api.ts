@@ -45,10 +45,12 @@ export function indexesOf(table: TableDescription) {
   ];
 }
 
-/** Returns whether the table or one of its indexes is being created, updated or deleted. */
+/** Returns whether the table, one of its indexes or one of its replicas is being created, updated or deleted. */
 export function isChanging(table: TableDescription): boolean {
   return (
-    table.TableStatus !== "ACTIVE" || indexesOf(table).some(({ IndexStatus = "ACTIVE" }) => IndexStatus !== "ACTIVE")
+    table.TableStatus !== "ACTIVE" ||
+    indexesOf(table).some(({ IndexStatus = "ACTIVE" }) => IndexStatus !== "ACTIVE") ||
+    (table.Replicas ?? []).some(({ ReplicaStatus }) => ReplicaStatus?.endsWith("ING"))
   );
 }
 
