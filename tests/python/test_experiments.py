@@ -10,6 +10,7 @@ import pytest
 
 from cluster import binary
 from counts import ROOT
+from test_faults import Faults
 
 SHIPPED = ROOT / "examples/experiments"
 THREE_REGIONS = """
@@ -204,3 +205,17 @@ def test_running_endpoint_gets_the_users_faults_and_keeps_no_table(chaos, one_no
     printed = chaos.finish(chaos.start("--endpoint", one_node.nodes[0].endpoint, "--duration", "10s", *faults), 0)
     assert "the command succeeded" in printed
     assert one_node.client().list_tables()["TableNames"] == []
+
+
+@pytest.mark.slow
+def test_workloads_accept_the_conflicts_and_short_pages_that_dynamodb_may_return(chaos, one_node):
+    chaos.environment.update(AWS_ACCESS_KEY_ID=one_node.access_key, AWS_SECRET_ACCESS_KEY=one_node.secret_key)
+    del chaos.environment["STATOR_BINARY"]
+    faults, workloads = Faults(one_node), "register,unique,set,local-index,global-index"
+    try:
+        faults.add("conflict", "chaos-*", "--probability", 0.05)
+        faults.add("short-page", "chaos-*", "--probability", 0.5)
+        endpoint = one_node.nodes[0].endpoint
+        chaos.finish(chaos.start("--endpoint", endpoint, "--workload", workloads, "--duration", "5s"), 0)
+    finally:
+        faults.clear()

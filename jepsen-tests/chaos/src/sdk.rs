@@ -377,7 +377,6 @@ fn failed<E: ProvideErrorMetadata + StdError + Debug + Send + Sync + 'static>(er
     match code {
         "ValidationException" if item_wire::is_invalid_item(&message) => Ok(Answer::InvalidItem),
         "ConditionalCheckFailedException" | "DuplicateItemException" => Ok(Answer::ConditionFailed),
-        "TransactionConflictException" => Ok(Answer::Conflict),
         "IdempotentParameterMismatchException" => Ok(Answer::TokenMismatch),
         "TransactionInProgressException" => Err(Failure::Unknown(message)),
         "ResourceNotFoundException" => Ok(Answer::NoSuchTable),
@@ -385,7 +384,8 @@ fn failed<E: ProvideErrorMetadata + StdError + Debug + Send + Sync + 'static>(er
         "ProvisionedThroughputExceededException" | "ThrottlingException" | "RequestLimitExceeded" => {
             Err(Failure::Definite(message))
         }
-        "LimitExceededException" => Err(Failure::Definite(message)),
+        // A conflict is possible even if the workload has no transactions, because a database may have other clients.
+        "LimitExceededException" | "TransactionConflictException" => Err(Failure::Definite(message)),
         _ if message.contains("backfilling global secondary index")
             || message.contains("does not have the specified index") =>
         {
@@ -407,7 +407,9 @@ fn index_outcome(outcome: Outcome) -> Outcome {
     match outcome {
         Ok(Answer::NoSuchTable) => Ok(Answer::NoSuchIndex),
         Ok(Answer::TableInUse) => Err(Failure::Definite("the table is busy".to_owned())),
-        Err(Failure::InvalidResponse(message)) if message.contains("Duplicate index name") => {
+        Err(Failure::InvalidResponse(message))
+            if message.contains("Duplicate index name") || message.contains("already exists") =>
+        {
             Err(Failure::Definite(message))
         }
         other => other,

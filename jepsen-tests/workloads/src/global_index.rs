@@ -62,18 +62,12 @@ impl GlobalIndexes {
         Operation::Delete { table: self.table.clone(), key: key_item(key, sort), condition: None }
     }
 
-    fn read(&self, key: u64) -> Operation {
-        let of = PageSource::Query { pk: collection_name(key), index: None, backward: false };
-        Operation::Page { table: self.table.clone(), of, consistency: Consistency::Strong, limit: None, after: None }
-    }
-
     /// Reads the table with strong consistency and returns the entries expected in an index that projects `v`.
     async fn items(&self, session: &Session) -> Result<BTreeSet<Entry>, Failure> {
         let mut found = BTreeSet::new();
         for key in self.keys.used() {
-            if let Answer::Page { items, .. } = session.call(self.read(key)).await? {
-                found.extend(items.iter().filter_map(entry));
-            }
+            let of = PageSource::Query { pk: collection_name(key), index: None, backward: false };
+            found.extend(session.read_pages(&self.table, of).await?.iter().filter_map(entry));
         }
         Ok(found)
     }

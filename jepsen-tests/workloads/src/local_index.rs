@@ -1,6 +1,7 @@
 //! The `local-index` workload: a local secondary index must match the items of its collection at all times.
 //!
-//! A small page is read atomically, so a collection and its index must be linearizable as one object.
+//! A small page is read atomically, so a collection and its index must be linearizable as one object. A read that
+//! needs several pages is not atomic. So only the final reads, which run after all writes, ask for more pages.
 
 use crate::{
     checking::{PerObject, item, number, text},
@@ -12,6 +13,7 @@ use crate::{
     workload::{CheckResult, Session, Workload},
 };
 use stator_linearizability::collection::{Call, Collection, Content};
+use std::{collections::BTreeMap, mem};
 
 /// Number of sort keys per item collection.
 const SORT_KEYS: u64 = 4;
@@ -51,9 +53,13 @@ impl LocalIndexes {
     }
 
     fn read(&self, key: u64, index: Option<&str>) -> Operation {
-        let of = PageSource::Query { pk: collection_name(key), index: index.map(str::to_owned), backward: false };
+        let of = query(key, index);
         Operation::Page { table: self.table.clone(), of, consistency: Consistency::Strong, limit: None, after: None }
     }
+}
+
+fn query(key: u64, index: Option<&str>) -> PageSource {
+    PageSource::Query { pk: collection_name(key), index: index.map(str::to_owned), backward: false }
 }
 
 fn collection_name(key: u64) -> String {
@@ -92,16 +98,19 @@ impl Workload for LocalIndexes {
 
     fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let reads = |key| vec![self.read(key, None), self.read(key, Some(LOCAL_INDEX))];
-            self.keys.read_used(session, reads).await
+            for key in self.keys.used() {
+                session.read_pages(&self.table, query(key, None)).await?;
+                session.read_pages(&self.table, query(key, Some(LOCAL_INDEX))).await?;
+            }
+            Ok(())
         })
     }
 
     fn check(&self, history: &[Event]) -> CheckResult {
         let mut result = CheckResult::default();
-        let mut collections = PerObject::new();
+        let (mut collections, mut read_by_client) = (PerObject::new(), BTreeMap::new());
         for (at, event) in history.iter().enumerate() {
-            if let Some((object, call)) = call(event) {
+            if let Some((object, call)) = call(event, read_by_client.entry(event.client).or_default()) {
                 collections.add(&object, at, event, call);
             }
         }
@@ -110,7 +119,8 @@ impl Workload for LocalIndexes {
     }
 }
 
-fn call(event: &Event) -> Option<(String, Call)> {
+/// `read` has the items of the client's latest read, which becomes a call with its last page.
+fn call(event: &Event, read: &mut Vec<(i64, Content)>) -> Option<(String, Call)> {
     if event.answer().is_none() && !event.is_unknown() {
         return None;
     }
@@ -125,9 +135,15 @@ fn call(event: &Event) -> Option<(String, Call)> {
             Some((object(key)?, Call::Rerank { sort: number(key, "sk")?, rank, existed }))
         }
         (Operation::Delete { key, .. }, _) => Some((object(key)?, Call::Delete { sort: number(key, "sk")? })),
-        (Operation::Page { of: PageSource::Query { pk, index, .. }, .. }, Some(Answer::Page { items, .. })) => {
-            let mut seen: Vec<_> =
-                items.iter().filter_map(|item| Some((number(item, "sk")?, content(item)?))).collect();
+        (
+            Operation::Page { of: PageSource::Query { pk, index, .. }, after, .. },
+            Some(Answer::Page { items, next }),
+        ) => {
+            if after.is_none() {
+                read.clear();
+            }
+            read.extend(items.iter().filter_map(|item| Some((number(item, "sk")?, content(item)?))));
+            let mut seen = next.is_none().then(|| mem::take(read))?;
             if index.is_some() {
                 // DynamoDB guarantees no order among the items with equal index keys.
                 seen.chunk_by_mut(|one, other| one.1.rank == other.1.rank).for_each(<[_]>::sort_unstable);
@@ -195,6 +211,27 @@ mod tests {
         };
         assert_valid(&indexes(), &history(1));
         assert_violation(&indexes(), &history(2));
+    }
+
+    #[test]
+    fn read_with_several_pages_is_checked_only_as_a_whole() {
+        let page = |at, seen: &[_], after: Option<i64>, next: Option<i64>| {
+            let (Operation::Page { table, of, consistency, limit, .. }, Answer::Page { items, .. }) = read(None, seen)
+            else {
+                unreachable!("`read` returns a page")
+            };
+            let [after, next] = [after, next].map(|sort| sort.map(|sort| key_item(1, sort)));
+            let call = (Operation::Page { table, of, consistency, limit, after }, Answer::Page { items, next });
+            Event { client: 20, ..event(at, at + 9, call) }
+        };
+        let history = |rest: &[_]| {
+            let (puts, first) = ([event(0, 9, put(1, None, 10)), event(10, 19, put(2, None, 20))], [(1, None, 10)]);
+            let pages =
+                [page(20, &first, None, Some(1)), page(30, &first, None, Some(1)), page(40, rest, Some(1), None)];
+            [&puts[..], &pages].concat()
+        };
+        assert_valid(&indexes(), &history(&[(2, None, 20)]));
+        assert_violation(&indexes(), &history(&[]));
     }
 
     #[test]
