@@ -1,5 +1,6 @@
 """`stator faults` and the guarantees that injected faults keep: docs/operations/faults.md."""
 
+import contextlib
 import json
 import os
 import pty
@@ -7,12 +8,14 @@ import signal
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import ClientError, ConnectionClosedError
 
 import cluster as clusters
 import dax_wire
+import three_regions
 import two_regions
 from cluster import binary, wait_until
 from conftest import create_table
@@ -55,6 +58,19 @@ class Faults:
     def run(self, *arguments):
         command = [binary(), "faults", *map(str, arguments)]
         return subprocess.run(command, capture_output=True, text=True, timeout=120, env=self.variables)
+
+    @contextlib.contextmanager
+    def running(self, *before, stdin=subprocess.DEVNULL):
+        """Starts `faults run` in a session of its own, and kills what is left of it. `before` goes to `setsid`."""
+        script = "ulimit -c 0; echo started; exec sleep 600"
+        command = ["setsid", *before, binary(), "faults", "run", "--preset", "latency", "--", "sh", "-c", script]
+        with subprocess.Popen(command, env=self.variables, stdin=stdin, stdout=subprocess.PIPE) as process:
+            try:
+                assert process.stdout.readline() == b"started\n"
+                yield process
+            finally:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
 
     def output(self, *arguments):
         done = self.run(*arguments)
@@ -173,6 +189,14 @@ def test_throttling_hits_every_read_and_only_the_selected_table_of_a_batch(clien
     client.describe_table(TableName=table)
     faults.clear()
     assert stored(client, table) == []
+
+
+@pytest.mark.parametrize("kind", ["throttling", "unprocessed"])
+def test_batch_is_hit_by_the_rule_of_each_of_its_tables(client, faults, table, shared_table, kind):
+    faults.add(kind, table)
+    faults.add(kind, shared_table)
+    outcome(client.batch_write_item, RequestItems={table: puts(2), shared_table: puts(2)})
+    assert [rule["injected"] for rule in faults.rules()] == [1, 1]
 
 
 def test_lost_reply_closes_the_connection_after_the_nth_successful_write(cluster, client, faults, table):
@@ -305,6 +329,22 @@ def test_stale_read_returns_the_previous_value_and_never_affects_a_strong_read(c
     wait_until(lambda: reads() == [["new", "added"]] * 5, description="current reads")
 
 
+@pytest.mark.slow
+def test_stale_items_count_toward_the_size_and_the_cost_of_a_page(client, faults, table):
+    faults.add("stale-read", table, "--delay", "4s")
+
+    def has_stale_page():
+        for value in ("x" * 390_000, ""):
+            for number in range(5):
+                client.put_item(TableName=table, Item=key(number) | {"v": {"S": value}})
+        page = client.scan(TableName=table, ReturnConsumedCapacity="TOTAL")
+        size = sum(len(item["v"]["S"]) for item in page["Items"])
+        assert size <= 3 * 390_000 and page["ConsumedCapacity"]["CapacityUnits"] >= size / 8192
+        return size > 0
+
+    wait_until(has_stale_page, description="a stale page")
+
+
 def test_stale_value_is_not_returned_after_the_delay(client, faults, table):
     faults.add("stale-read", table, "--delay", "200ms")
     client.put_item(TableName=table, Item=key(1))
@@ -376,6 +416,8 @@ def test_impossible_rule_is_refused(faults):
     assert "choose from BatchGetItem" in faults.run("add", "unprocessed", "--operation", "PutItem").stderr
     assert "to 4s" in faults.run("add", "stale-read", "--delay", "6s").stderr
     assert "not linked" in faults.run("add", "paused-replication", "--region", "mars-1").stderr
+    for arguments in (["add", "latency", "--table", ""], ["run", "--preset", "all", "--table", "", "--", "true"]):
+        assert "a value is required for '--table" in faults.run(*arguments).stderr
     assert "there is no rule 999999" in faults.run("clear", 999_999).stderr
 
 
@@ -398,6 +440,23 @@ def test_latency_delays_a_request_at_most_until_the_rule_expires(cluster, faults
     faults.add("latency", table, "--delay", "2m", "--for", "1s")
     client.put_item(TableName=table, Item=key(1))
     wait_until(lambda: faults.rules()[1]["remaining_ms"] == 0, description="the expiry")
+
+
+@pytest.mark.slow
+def test_delayed_requests_leave_memory_for_other_tables(cluster, faults, table, shared_table):
+    client, item = cluster.client(node=-1, attempts_max=1, seconds_max=150), key(1) | {"v": {"S": "x" * 390_000}}
+    faults.add("latency", table, "--delay", "2m")
+    with ThreadPoolExecutor(40) as pool:
+        writes = []
+        try:
+            for count in range(1, 41):
+                writes.append(pool.submit(client.put_item, TableName=table, Item=item))
+                wait_until(lambda: faults.rules()[0]["matched"] == count, description="the request")
+            client.put_item(TableName=shared_table, Item=item)
+            assert 0 < faults.rules()[0]["injected"] < 10
+        finally:
+            faults.clear()
+    assert [write.exception() for write in writes] == [None] * 40
 
 
 def test_lagging_index_misses_writes_and_catches_up(client, faults, indexed):
@@ -463,6 +522,33 @@ def test_paused_replication_shows_as_paused_and_loses_nothing(tmp_path):
         wait_until(lambda: count(away) == 6, description="the paused writes")
 
 
+@pytest.mark.slow
+def test_rules_hit_a_strongly_consistent_global_table_only_in_their_own_region(tmp_path):
+    with three_regions.linked(tmp_path, "--allow-faults") as regions:
+        three_regions.create_table(regions[0], "strong")
+        three_regions.make_strong(regions, "strong")
+        for name in "abcde":
+            three_regions.put(regions[0], "strong", name)
+        counter = {"TableName": "strong", "Key": {"h": {"S": "a"}}}
+        clients = [region.cluster.client(attempts_max=1) for region in regions]
+        # The leader is in at most one of these regions, so another forwards its requests.
+        for number, region in enumerate(regions):
+            faults, client, other = Faults(region.cluster), clients[number], clients[number - 1]
+            faults.add("throttling", "strong")
+            assert outcome(client.update_item, **counter, **ADD_ONE) == "ThrottlingException"
+            assert outcome(client.get_item, **counter, ConsistentRead=True) == "ThrottlingException"
+            other.update_item(**counter, **ADD_ONE)
+            faults.clear()
+            faults.add("lost-reply", "strong")
+            faults.add("short-page", "strong")
+            with pytest.raises(ConnectionClosedError):
+                client.update_item(**counter, **ADD_ONE)
+            assert other.get_item(**counter, ConsistentRead=True)["Item"]["n"] == {"N": str(2 * number + 2)}
+            pages = pages_of(client, "scan", TableName="strong", ConsistentRead=True)
+            assert max(map(len, pages)) <= 3 and sorted(item["h"]["S"] for item in sum(pages, [])) == list("abcde")
+            faults.clear()
+
+
 def test_run_exits_with_the_status_of_the_command_and_removes_only_its_own_rules(faults):
     own = faults.add("latency", "unused")
     done = faults.run("run", "--preset", "all", "--seed", 7, "--", "sh", "-c", f"{binary()} faults list --json; exit 3")
@@ -472,23 +558,41 @@ def test_run_exits_with_the_status_of_the_command_and_removes_only_its_own_rules
     assert [rule["id"] for rule in faults.rules()] == [own["id"]]
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=lambda number: number.name)
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGQUIT, signal.SIGTERM], ids=lambda number: number.name)
 def test_run_removes_its_rules_after_a_signal(faults, number):
-    command = [binary(), "faults", "run", "--preset", "retries", "--", "sh", "-c", "echo started; exec sleep 600"]
-    with subprocess.Popen(command, env=faults.variables, stdout=subprocess.PIPE, start_new_session=True) as running:
-        assert running.stdout.readline() == b"started\n"
+    with faults.running() as running:
         running.send_signal(number)
         assert running.wait(60) == 128 + number
     assert faults.rules() == []
 
 
+def test_run_under_nohup_survives_a_hangup(faults):
+    with faults.running("nohup") as running:
+        os.killpg(running.pid, signal.SIGHUP)
+        running.terminate()
+        assert running.wait(60) == 128 + signal.SIGTERM
+
+
+@pytest.mark.slow
+def test_run_renews_its_rules_so_that_they_expire_soon_after_it_is_killed(client, faults, table):
+    with faults.running():
+        client.get_item(TableName=table, Key=key(1))
+        remaining = []
+
+        def is_renewed():
+            remaining.append(faults.rules()[0]["remaining_ms"])
+            assert remaining[-1] <= 31_000
+            return remaining[-1] > min(remaining) + 1_000
+
+        wait_until(is_renewed, 60, "a renewal")
+    assert faults.rules()[0]["matched"] == 1
+
+
 def test_run_removes_its_rules_after_ctrl_c_in_a_terminal(faults):
     terminal, device = pty.openpty()
-    run = [binary(), "faults", "run", "--preset", "retries", "--", "sh", "-c", "echo started; exec sleep 600"]
-    with subprocess.Popen(["setsid", "--ctty", *run], env=faults.variables, stdin=device, stdout=subprocess.PIPE) as it:
-        assert it.stdout.readline() == b"started\n"
+    with faults.running("--ctty", stdin=device) as running:
         os.write(terminal, b"\x03")
-        assert it.wait(60) == 128 + signal.SIGINT
+        assert running.wait(60) == 128 + signal.SIGINT
     os.close(terminal)
     os.close(device)
     assert faults.rules() == []

@@ -162,7 +162,8 @@ fn add_faults(call: faults::AddFaultsRequest) -> Value {
             "delayMs": rule.delay_ms, "region": truncate_text(&rule.region), "lifetimeMs": rule.lifetime_ms,
         })
     };
-    json!({ "rules": Vec::from_iter(call.rules.iter().take(RULES_MAX).map(rule)) })
+    let renewed_ids = Vec::from_iter(call.renewed_ids.iter().take(RULES_MAX));
+    json!({ "rules": Vec::from_iter(call.rules.iter().take(RULES_MAX).map(rule)), "renewedIds": renewed_ids })
 }
 
 fn clear_faults(call: faults::ClearFaultsRequest) -> Value {

@@ -30,6 +30,11 @@ impl<'g> RequestMemory<'g> {
         Ok(memory)
     }
 
+    /// Returns whether this is the one request that exceeds the budget, for whose end other requests may be waiting.
+    pub fn is_over_budget(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
     /// Reserves `bytes` more. Call this before allocating them.
     ///
     /// # Errors

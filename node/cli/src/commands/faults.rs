@@ -7,7 +7,7 @@ use super::connection::{any_channel, call_failed, change_failed};
 use crate::{args::AnyTarget, output};
 use clap::{
     Args, Subcommand,
-    builder::{PossibleValue, PossibleValuesParser},
+    builder::{NonEmptyStringValueParser, PossibleValue, PossibleValuesParser},
 };
 use serde_json::{Value, json};
 use stator_admin::client::Channel;
@@ -65,7 +65,7 @@ struct AddArgs {
     #[arg(value_parser = kinds())]
     kind: String,
     /// Hit only this table; NAME* selects all tables whose names start with NAME [default: all tables]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     table: Option<String>,
     /// Hit only these operations, such as PutItem,UpdateItem [default: all that can have the fault]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -80,7 +80,7 @@ struct AddArgs {
     #[arg(long, value_name = "TIME", value_parser = delay_ms)]
     delay: Option<u64>,
     /// For paused-replication: pause only the writes to this region [default: all regions]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     region: Option<String>,
     /// Repeat the choices of an earlier rule with this seed [default: random]
     #[arg(long, value_name = "NUMBER")]
@@ -157,8 +157,14 @@ async fn connect(target: &AnyTarget) -> Result<FaultsClient<Channel>, ServerErro
 }
 
 async fn add(target: &AnyTarget, rules: Vec<Rule>) -> Result<FaultsReply, ServerError> {
-    let reply = connect(target).await?.add_faults(AddFaultsRequest { rules }).await.map_err(change_failed)?;
+    let request = AddFaultsRequest { rules, renewed_ids: Vec::new() };
+    let reply = connect(target).await?.add_faults(request).await.map_err(change_failed)?;
     Ok(with_warnings(reply.into_inner()))
+}
+
+async fn renew(target: &AnyTarget, renewed_ids: Vec<u64>) -> Result<(), ServerError> {
+    let request = AddFaultsRequest { rules: Vec::new(), renewed_ids };
+    connect(target).await?.add_faults(request).await.map(drop).map_err(call_failed)
 }
 
 async fn clear(target: &AnyTarget, request: ClearFaultsRequest) -> Result<FaultsReply, ServerError> {

@@ -3,23 +3,25 @@
 use super::{
     add, clear, milliseconds,
     presets::{self, Preset},
-    print_hits,
+    print_hits, renew,
 };
 use crate::{
     args::AnyTarget,
     common::{connection::connect, target::endpoint_from_env},
     output,
 };
-use clap::Args;
-use futures::FutureExt;
+use clap::{Args, builder::NonEmptyStringValueParser};
+use futures::{FutureExt, future::select_all};
 use rustix::{
     process::{Pid, Signal, getpgrp, kill_process},
     termios::tcgetpgrp,
 };
 use stator_cluster::admin::text;
+use stator_environment::os;
 use stator_proto::faults::{ClearFaultsRequest, FaultsReply, Rule, RuleStatus};
-use stator_server::{error::ServerError, settings::time::duration};
+use stator_server::error::ServerError;
 use std::{
+    convert::Infallible,
     ffi::OsString,
     fs::File,
     io::{self, Write},
@@ -34,6 +36,9 @@ use tokio::{
 
 /// The number of hits in the report.
 const HITS_MAX: usize = 10;
+/// The lifetime of the rules. It is short, because nothing removes them if this process is killed.
+const LIFETIME: Duration = Duration::from_secs(30);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub struct RunArgs {
@@ -41,35 +46,31 @@ pub struct RunArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',', required = true)]
     preset: Vec<Preset>,
     /// Hit only this table; NAME* selects all tables whose names start with NAME [default: all tables]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     table: Option<String>,
     /// Repeat the choices of an earlier run with this seed [default: random]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Time after which the rules expire, even if the command still runs; at most 1d
-    #[arg(long = "for", default_value = "1h", value_name = "TIME", value_parser = duration)]
-    lifetime: Duration,
     /// The command and its arguments. It gets AWS_ENDPOINT_URL, unless that is set
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
 /// The signals that would otherwise end this process before it has removed its rules.
-struct Signals([unix::Signal; 3]);
+struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     fn listen() -> io::Result<Signals> {
-        let (interrupt, terminate) = (unix::signal(SignalKind::interrupt())?, unix::signal(SignalKind::terminate())?);
-        Ok(Signals([interrupt, terminate, unix::signal(SignalKind::hangup())?]))
+        // Under `nohup` the command should outlive its terminal, and a handler would defeat that.
+        let hangup = (!os::is_hangup_ignored()).then_some(Signal::HUP);
+        let listen =
+            |signal: Signal| unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream));
+        let signals = [Signal::INT, Signal::QUIT, Signal::TERM].into_iter().chain(hangup);
+        signals.map(listen).collect::<io::Result<_>>().map(Signals)
     }
 
     async fn next(&mut self) -> Signal {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => Signal::INT,
-            _ = terminate.recv() => Signal::TERM,
-            _ = hangup.recv() => Signal::HUP,
-        }
+        select_all(self.0.iter_mut().map(|(signal, stream)| Box::pin(stream.recv().map(move |_| *signal)))).await.0
     }
 
     /// Runs the command and passes signals on to it. Does not start it if a signal has already arrived.
@@ -79,14 +80,14 @@ impl Signals {
         }
         let mut child = command.spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        // A terminal sends Ctrl-C to the command itself, and a second one would interrupt its cleanup.
+        // A terminal sends Ctrl-C and Ctrl-\ to the command itself, and a second signal would interrupt its cleanup.
         let is_in_foreground = || File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
         loop {
             let signal = tokio::select! {
                 status = child.wait() => return status,
                 signal = self.next() => signal,
             };
-            if let Some(pid) = pid.filter(|_| signal != Signal::INT || !is_in_foreground()) {
+            if let Some(pid) = pid.filter(|_| ![Signal::INT, Signal::QUIT].contains(&signal) || !is_in_foreground()) {
                 // This fails only if the command has just ended.
                 let _ = kill_process(pid, signal);
             }
@@ -95,7 +96,7 @@ impl Signals {
 }
 
 pub async fn run(arguments: RunArgs, target: &AnyTarget) -> Result<ExitCode, ServerError> {
-    let RunArgs { preset, table, seed, lifetime, command } = arguments;
+    let RunArgs { preset, table, seed, command } = arguments;
     let (program, rest) = command.split_first().ok_or_else(|| ServerError::Usage("name a command".to_owned()))?;
     let mut command = Command::new(program);
     command.args(rest);
@@ -107,22 +108,32 @@ pub async fn run(arguments: RunArgs, target: &AnyTarget) -> Result<ExitCode, Ser
         command.env("AWS_ENDPOINT_URL", url);
     }
     let mut signals = Signals::listen().map_err(ServerError::io("cannot handle signals"))?;
-    let (table, lifetime_ms) = (table.unwrap_or_default(), Some(milliseconds(lifetime)));
+    let (table, lifetime_ms) = (table.unwrap_or_default(), Some(milliseconds(LIFETIME)));
     let added = add(target, presets::rules(&preset, &Rule { table, seed, lifetime_ms, ..Rule::default() })).await?;
-    let status = signals.run(command).await;
     let ids: Vec<u64> = added.rules.iter().map(|rule| rule.id).collect();
+    let status = tokio::select! {
+        status = signals.run(command) => status,
+        never = keep_renewing(target, &ids) => match never {},
+    };
     match clear(target, ClearFaultsRequest { ids, all: false }).await {
         // The report goes to stderr, so that stdout has only the command's output.
         Ok(reply) if status.is_ok() => drop(writeln!(io::stderr(), "\n{}", output::capture(|| report(&reply)))),
         Ok(_) => {}
-        Err(error) => {
-            output::warning(&format!("the rules stay until they expire, or until `stator faults clear`: {error}"));
-        }
+        Err(error) => output::warning(&format!("the rules stay for up to {LIFETIME:?}: {error}")),
     }
     let status = status.map_err(ServerError::io(format!("cannot run {}", program.display())))?;
     // As in a shell, a command that a signal has ended has the status 128 plus the signal's number.
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+async fn keep_renewing(target: &AnyTarget, ids: &[u64]) -> Infallible {
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        if let Err(error) = renew(target, ids.to_vec()).await {
+            output::warning(&format!("cannot renew the rules, so the command may run without faults: {error}"));
+        }
+    }
 }
 
 fn report(reply: &FaultsReply) {
@@ -140,8 +151,5 @@ fn report(reply: &FaultsReply) {
     print_hits(reply, HITS_MAX);
     if reply.rules.iter().all(|status| counts(status).0 == 0) {
         output::line("No request matched a rule. Check the presets, and that the command uses this cluster.");
-    }
-    if reply.rules.iter().any(|status| status.remaining_ms == 0) {
-        output::line("The rules expired before the command ended. Pass a longer time to --for.");
     }
 }

@@ -111,11 +111,12 @@ impl Handler for DynamoDb {
         let operation = request.operation.ok_or(ApiError::UnknownOperation)?;
         let body = &call.admitted()?.body.bytes;
         authorization::authorize_without_table(operation, call)?;
-        let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
+        let request_memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
         let (faulty_client, has_rules) = (OnceLock::new(), self.faults.as_ref().is_some_and(|it| it.has_rules()));
         let mut handler = OperationHandler {
             body,
             faults: (has_rules && !operation.is_control()).then_some(&faulty_client),
+            is_over_budget: request_memory.is_over_budget(),
             writer: call.lineage().into(),
             out: Vec::with_capacity(256),
             ..OperationHandler::new(self, operation, call, &mut request.table)
@@ -215,6 +216,8 @@ pub struct OperationHandler<'a> {
     route_hint: Option<HeaderValue>,
     /// Set if fault rules may hit the request. Holds the client that injects them, once the request is authorized.
     faults: Option<&'a OnceLock<Box<FaultyClient>>>,
+    /// Whether the request exceeds the memory budget. Others wait for it then, so no fault rule may delay it.
+    is_over_budget: bool,
 }
 
 impl<'a> OperationHandler<'a> {
@@ -244,6 +247,7 @@ impl<'a> OperationHandler<'a> {
             out: Vec::new(),
             route_hint: None,
             faults: None,
+            is_over_budget: false,
         }
     }
 

@@ -123,11 +123,8 @@ fn describe_kind(kind: Kind) -> proto::Kind {
     }
 }
 
-fn parse(request: &AddFaultsRequest, catalog: &Catalog, seed: u64) -> Result<Vec<Rule>, String> {
-    if !(1..=RULES_MAX).contains(&request.rules.len()) {
-        return Err(format!("a request must have from 1 to {RULES_MAX} rules"));
-    }
-    let rules = request.rules.iter().map(|rule| Rule::parse(rule, seed)).collect::<Result<Vec<_>, _>>()?;
+fn parse(given: &[proto::Rule], catalog: &Catalog, seed: u64) -> Result<Vec<Rule>, String> {
+    let rules = given.iter().map(|rule| Rule::parse(rule, seed)).collect::<Result<Vec<_>, _>>()?;
     match rules.iter().flat_map(|rule| &rule.region).find(|region| catalog.regions().named(region).is_none()) {
         Some(region) => Err(format!("region {region} is not linked: `stator regions list` shows the regions")),
         None => Ok(rules),
@@ -137,9 +134,17 @@ fn parse(request: &AddFaultsRequest, catalog: &Catalog, seed: u64) -> Result<Vec
 #[tonic::async_trait]
 impl faults_server::Faults for FaultCalls {
     async fn add_faults(&self, request: Request<AddFaultsRequest>) -> RpcResult<FaultsReply> {
+        let AddFaultsRequest { rules, renewed_ids } = request.into_inner();
+        if !(1..=RULES_MAX).contains(&(rules.len() + renewed_ids.len())) || rules.len().min(renewed_ids.len()) > 0 {
+            return Err(Status::invalid_argument(format!("a request must either add or renew 1 to {RULES_MAX} rules")));
+        }
+        if rules.is_empty() {
+            change_catalog(&self.node, Change::of::<FaultRules>(RuleChange::Renew(renewed_ids))).await?;
+            return Ok(Response::new(FaultsReply::default()));
+        }
         // The seed is short, because users type it to repeat a run.
         let (catalog, seed) = (self.node.catalog(), self.node.environment().random.next_u64() % 1_000_000);
-        let rules = parse(request.get_ref(), &catalog, seed).map_err(Status::invalid_argument)?;
+        let rules = parse(&rules, &catalog, seed).map_err(Status::invalid_argument)?;
         let disabled: BTreeSet<NodeId> = disabled(&self.reports(&catalog).await).collect();
         if !disabled.is_empty() {
             return Err(Status::failed_precondition(format!(

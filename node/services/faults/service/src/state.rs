@@ -33,6 +33,8 @@ stator_format::first_version!(1, FaultRules => "catalog's fault rules");
 pub(crate) enum RuleChange {
     Add(Vec<Rule>),
     Remove(Vec<u64>),
+    /// Starts the lifetimes of the rules again.
+    Renew(Vec<u64>),
 }
 
 impl FaultRules {
@@ -71,7 +73,16 @@ impl Section for FaultRules {
             RuleChange::Add(rules) => {
                 Ok(Outcome::of::<FaultRules>(catalog.section_mut::<FaultRules>().add(rules, at.now_ms)))
             }
-            RuleChange::Remove(ids) if !ids.iter().any(|id| known.by_id.contains_key(id)) => Ok(Outcome::Unchanged),
+            RuleChange::Remove(ids) | RuleChange::Renew(ids) if !ids.iter().any(|id| known.by_id.contains_key(id)) => {
+                Ok(Outcome::Unchanged)
+            }
+            RuleChange::Renew(ids) => {
+                let all = catalog.section_mut::<FaultRules>().by_id.iter_mut();
+                for (_, stored) in all.filter(|(id, _)| ids.contains(id)) {
+                    stored.expires_ms = at.now_ms.saturating_add(stored.rule.lifetime_ms);
+                }
+                Ok(Outcome::Done)
+            }
             RuleChange::Remove(ids) => {
                 catalog.section_mut::<FaultRules>().by_id.retain(|id, _| !ids.contains(id));
                 Ok(Outcome::Done)

@@ -25,7 +25,8 @@ impl Cluster {
     }
 
     async fn add(&self, rule: Rule) -> Result<FaultsReply, Status> {
-        Ok(self.calls[0].add_faults(Request::new(AddFaultsRequest { rules: vec![rule] })).await?.into_inner())
+        let request = AddFaultsRequest { rules: vec![rule], renewed_ids: Vec::new() };
+        Ok(self.calls[0].add_faults(Request::new(request)).await?.into_inner())
     }
 
     async fn list(&self) -> FaultsReply {
@@ -70,6 +71,21 @@ fn expired_rule_ends_its_waits_and_keeps_its_counts() {
         assert!(faults.choose(Kind::Latency, &["orders"], "Scan").is_none());
         let listed = cluster.list().await.rules.remove(0);
         assert_eq!((listed.remaining_ms, listed.counts.unwrap().injected), (0, 1));
+    });
+}
+
+#[test]
+fn renewal_before_or_after_the_expiry_starts_the_lifetime_again_and_keeps_the_counts() {
+    simulate(1, async {
+        let cluster = Cluster::start(3).await;
+        let id = cluster.add(Rule { lifetime_ms: Some(5_000), ..rule(Kind::Throttling) }).await.unwrap().rules[0].id;
+        for (seconds, is_active) in [(3, true), (3, true), (6, false), (3, true)] {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            assert_eq!(cluster.put(3), is_active);
+            let request = AddFaultsRequest { rules: Vec::new(), renewed_ids: vec![id, id + 1] };
+            cluster.calls[0].add_faults(Request::new(request)).await.unwrap();
+        }
+        assert_eq!(cluster.list().await.rules.remove(0).counts.unwrap().injected, 3);
     });
 }
 

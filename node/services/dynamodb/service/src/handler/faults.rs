@@ -10,6 +10,7 @@ pub(super) use client::FaultyClient;
 
 use super::{AuthorizedTable, OperationHandler, fan_out};
 use futures::future::join_all;
+use stator_aws::memory;
 use stator_catalog::TableDescription;
 use stator_cluster::Deadline;
 use stator_commands::{
@@ -45,8 +46,10 @@ pub(super) async fn admit(
         return Ok(());
     };
     let client = slot.get_or_init(|| Box::new(FaultyClient::new(handler, allowed, faults.clone(), tables)));
-    if let Some(choice) = client.choose(Kind::Latency) {
-        faults.wait(choice, handler.call.id.as_str()).await;
+    if let Some(choice) = client.choose(Kind::Latency).filter(|_| !handler.is_over_budget) {
+        faults
+            .delay_request(choice, handler.call.id.as_str(), handler.body.len() + memory::of_json(handler.body))
+            .await;
         handler.deadline = handler.gateway.request_deadline();
     }
     if client.inject(Kind::InternalError) { Err(ApiError::internal()) } else { Ok(()) }

@@ -28,9 +28,8 @@ pub(in crate::handler) struct FaultyClient {
     request_id: String,
     tables: Vec<Arc<TableDescription>>,
     /// By kind. The rules of a kind count a request once, when the fault first becomes possible.
-    choices: [OnceLock<Option<Choice>>; Kind::ALL.len()],
+    choices: [OnceLock<Vec<Choice>>; Kind::ALL.len()],
     commands_count: AtomicU32,
-    has_unprocessed: AtomicBool,
     has_write: AtomicBool,
 }
 
@@ -71,17 +70,21 @@ impl FaultyClient {
             tables,
             choices: Default::default(),
             commands_count: AtomicU32::new(0),
-            has_unprocessed: AtomicBool::new(false),
             has_write: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn choose(&self, kind: Kind) -> Option<&Choice> {
+    fn choices(&self, kind: Kind) -> &[Choice] {
         let choose = || {
             let tables: Vec<&str> = self.tables.iter().map(|table| table.name.as_str()).collect();
-            self.faults.choose(kind, &tables, self.operation.name())
+            self.faults.choose_all(kind, &tables, self.operation.name())
         };
-        self.choices[kind as usize].get_or_init(choose).as_ref()
+        self.choices[kind as usize].get_or_init(choose)
+    }
+
+    /// Returns the choice of the oldest rule of the kind that hits the request, for a fault of the whole request.
+    pub(super) fn choose(&self, kind: Kind) -> Option<&Choice> {
+        self.choices(kind).first()
     }
 
     pub(super) fn record(&self, choice: &Choice) {
@@ -109,7 +112,7 @@ impl FaultyClient {
 
     /// Returns the choice of a rule of the kind that hits the request's commands for this table or index.
     pub(super) fn choose_for(&self, kind: Kind, id: TableId) -> Option<&Choice> {
-        self.choose(kind).filter(|choice| self.selected_table(choice, id).is_some())
+        self.choices(kind).iter().find(|choice| self.selected_table(choice, id).is_some())
     }
 
     pub(super) async fn before_write(&self, table: TableId, key: &Key, deadline: Deadline) {
@@ -122,8 +125,7 @@ impl FaultyClient {
     fn unprocessed(&self, id: TableId) -> Option<&Choice> {
         let number = self.commands_count.fetch_add(1, Ordering::Relaxed);
         let choice = (number > 0).then(|| self.choose_for(Kind::Unprocessed, id))??;
-        let is_first = !self.has_unprocessed.swap(true, Ordering::Relaxed);
-        (is_first || choice.random.rotate_right(number) & 1 == 1).then_some(choice)
+        (!choice.is_recorded() || choice.random.rotate_right(number) & 1 == 1).then_some(choice)
     }
 
     /// Returns the refusal that a rule injects for the next command on this table or index.

@@ -13,7 +13,7 @@ use stator_commands::{
 };
 use stator_environment::BoxFuture;
 use stator_faults_service::Kind;
-use stator_item::{IndexNumber, Key, TableId, row::decode_item_shallow};
+use stator_item::{IndexNumber, Key, TableId, row::decode_item_shallow, size::item_size_encoded};
 use stator_rows::items::key_of_item;
 
 /// Keeps the current value of an item that is about to be written, if a rule for stale reads selects its table.
@@ -80,7 +80,8 @@ pub(super) async fn read<'a>(
     }
 }
 
-/// Turns a page of whole items into the reply to `requested`. An item that was just deleted stays absent.
+/// Turns a page of whole items into the reply to `requested`. An item that was just deleted stays absent, and one
+/// whose stale value would take the page beyond its size limit stays current.
 fn stale_page(
     client: &FaultyClient,
     table: &TableDescription,
@@ -90,8 +91,14 @@ fn stale_page(
     let mut page = PageReply { items: Vec::new(), count: 0, scanned_count: 0, ..reply };
     for current in reply.items {
         let stale = key_of_item(table, &current).ok()?.and_then(|key| previous(client, table.id, &key));
-        let stale = stale.filter(|stale| stale.item.as_ref() != Some(&current) && inject(client, table.id));
-        let Some(item) = stale.map_or(Some(current), |stale| stale.item) else { continue };
+        let mut item = Some(current.clone());
+        if let Some(stale) = stale.filter(|stale| stale.item != item) {
+            let bytes = page.read_bytes.saturating_sub(item_size_encoded(&current).ok()? as u64) + stale.read_bytes;
+            if (bytes < requested.bytes_max || bytes <= page.read_bytes) && inject(client, table.id) {
+                (item, page.read_bytes) = (stale.item, bytes);
+            }
+        }
+        let Some(item) = item else { continue };
         page.scanned_count += 1;
         if let Some(filter) = &requested.filter
             && !filter.evaluate(&decode_item_shallow(&item).ok()?)
