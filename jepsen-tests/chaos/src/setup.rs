@@ -58,7 +58,7 @@ fn root_key() -> AccessKey {
     AccessKey { id: "AKIACHAOSROOT0000001".to_owned(), secret: "chaos-root-secret-0123456789abcdefghijkl".to_owned() }
 }
 
-/// Runs `work` on a new runtime. The first Ctrl-C, SIGTERM or SIGHUP sets its flag. The second kills the nodes, removes
+/// Runs `work` on a new runtime. The first Ctrl-C or SIGTERM sets its flag. The second kills the nodes, removes
 /// their files and exits.
 pub fn with_signals<T>(work: impl AsyncFnOnce(Stop) -> Result<T, Error>) -> Result<T, Error> {
     // Each client has a connection, and the usual soft limit is 1,024 files. If this fails, fewer clients still work.
@@ -75,13 +75,12 @@ pub fn with_signals<T>(work: impl AsyncFnOnce(Stop) -> Result<T, Error>) -> Resu
 fn stop_on_signal() -> std::io::Result<Stop> {
     let (sender, stop) = watch::channel(false);
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let (mut terminate, mut hangup) = (signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+    let mut terminate = signal(SignalKind::terminate())?;
     tokio::spawn(async move {
         loop {
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
             }
             if sender.send_replace(true) {
                 leftovers::remove_own();
