@@ -1,6 +1,8 @@
 """Strongly consistent global tables while regions stop, are rolled back or lose nodes, and their files on disk."""
 
+import contextlib
 import shutil
+import time
 
 import pytest
 from botocore.exceptions import ClientError
@@ -26,6 +28,7 @@ def warnings(region):
     return " ".join((region.node.status() or {}).get("warnings", ["no status"]))
 
 
+@pytest.mark.slow
 def test_two_regions_go_on_while_each_in_turn_is_killed(regions):
     make_strong(regions, TABLE)
     for at, lost in enumerate(regions):
@@ -41,6 +44,7 @@ def test_two_regions_go_on_while_each_in_turn_is_killed(regions):
         wait_until(lambda: keys(region, TABLE) == expected, description=f"the replica in {region.name}")
 
 
+@pytest.mark.slow
 def test_last_region_serves_only_eventual_reads_until_it_detaches_the_table(regions):
     home, client = regions[0], regions[0].cluster.client(attempts_max=1)
     make_strong(regions, TABLE)
@@ -69,8 +73,9 @@ def test_creation_is_refused_while_a_region_is_down(regions):
     assert "Replicas" not in describe(regions[0], TABLE) and not describe(regions[1], TABLE)
 
 
-def test_rolled_back_region_joins_again_and_votes(regions, tmp_path):
-    home, rolled_back, third = regions
+def roll_back(regions, tmp_path):
+    """Makes the table strong, and takes the second region back to a time between the writes `old` and `new`."""
+    home, rolled_back, _ = regions
     make_strong(regions, TABLE)
     put(home, TABLE, "old")
     rolled_back.node.stop()
@@ -78,10 +83,55 @@ def test_rolled_back_region_joins_again_and_votes(regions, tmp_path):
     rolled_back.node.start().wait_ready()
     put(rolled_back, TABLE, "new")
     wait_until(lambda: keys(rolled_back, TABLE) == ["new", "old"], description="the replica")
+    # The harder case is the one in which the sender has saved its position, which it does once a second.
+    time.sleep(2)
     rolled_back.node.kill()
     shutil.rmtree(rolled_back.node.data)
     shutil.copytree(tmp_path / "snapshot", rolled_back.node.data)
     rolled_back.node.start().wait_ready()
+
+
+def delete_others(region, others):
+    """Repeats the request while the region is still joining or catching up, and waits until the table has ended."""
+
+    def has_ended():
+        with contextlib.suppress(ClientError):
+            update_regions(region, TABLE, "Delete", others)
+        return "Replicas" not in describe(region, TABLE)
+
+    wait_until(has_ended, 120, "the end of the table")
+
+
+def test_rolled_back_region_that_deletes_the_others_keeps_every_write(regions, tmp_path):
+    roll_back(regions, tmp_path)
+    delete_others(regions[1], regions[::2])
+    assert keys(regions[1], TABLE, ConsistentRead=True) == ["new", "old"]
+
+
+@pytest.mark.slow
+def test_two_regions_can_end_the_table_after_the_third_has_detached(regions):
+    make_strong(regions, TABLE)
+    for other in regions[1:]:
+        other.node.kill()
+    assert "is now an ordinary table" in regions[0].run("detach", TABLE)
+    for other in regions[1:]:
+        other.node.start().wait_ready()
+    put(regions[1], TABLE, "a")
+    delete_others(regions[1], regions[2:])
+    assert keys(regions[1], TABLE, ConsistentRead=True) == ["a"]
+
+
+@pytest.mark.slow
+def test_witness_cannot_unlink_a_region_that_is_down(regions):
+    make_strong(regions, TABLE, has_witness=True)
+    regions[1].node.kill()
+    assert "strongly consistent table" in regions[2].run("remove", regions[1].name)
+
+
+@pytest.mark.slow
+def test_rolled_back_region_joins_again_and_votes(regions, tmp_path):
+    home, rolled_back, third = regions
+    roll_back(regions, tmp_path)
     put(rolled_back, TABLE, "after")
     assert "was rolled back or is damaged" in rolled_back.node.log.read_text()
     wait_until(lambda: keys(rolled_back, TABLE) == ["after", "new", "old"], 90, "the copy of the missing item")
@@ -91,6 +141,7 @@ def test_rolled_back_region_joins_again_and_votes(regions, tmp_path):
     assert keys(rolled_back, TABLE, ConsistentRead=True) == ["after", "last", "new", "old"]
 
 
+@pytest.mark.slow
 def test_removed_node_hands_its_votes_to_another_node_of_its_region(tmp_path):
     with linked(tmp_path, home_nodes=2) as regions:
         home = regions[0]
@@ -107,6 +158,7 @@ def test_removed_node_hands_its_votes_to_another_node_of_its_region(tmp_path):
         assert keys(regions[1], TABLE, ConsistentRead=True) == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_shared_data_is_encrypted_once_a_node_gets_a_master_key(regions, tmp_path):
     witness, value = regions[2].node, "marker-value-Qw83nZt5Lc0y"
     make_strong(regions, TABLE, has_witness=True)

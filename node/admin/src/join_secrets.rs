@@ -18,19 +18,17 @@ pub(super) async fn create(admin: &Administration, request: JoinSecretRequest) -
     Ok(JoinSecretReply { secret: reveal(&admin.node.catalog(), token)? })
 }
 
-impl Administration {
-    /// Revokes a join secret, given either its id or the secret itself.
-    pub(super) async fn revoke(&self, id_or_secret: &str) -> Result<(), Status> {
-        let token = find(&self.node.catalog(), id_or_secret);
-        let unknown = || {
-            let secret_id = id_of(id_or_secret);
-            let list = text::command("join-secret list", &self.data);
-            Status::not_found(format!(
-                "no join secret has the id {secret_id}: {list} shows the secrets that are still valid"
-            ))
-        };
-        self.change(Change::RemoveJoinToken { token: token.ok_or_else(unknown)? }).await
-    }
+/// Revokes a join secret, given either its id or the secret itadmin.
+pub(super) async fn revoke(admin: &Administration, id_or_secret: &str) -> Result<(), Status> {
+    let token = find(&admin.node.catalog(), id_or_secret);
+    let unknown = || {
+        let secret_id = id_of(id_or_secret);
+        let list = text::command("join-secret list", &admin.data);
+        Status::not_found(format!(
+            "no join secret has the id {secret_id}: {list} shows the secrets that are still valid"
+        ))
+    };
+    admin.change(Change::RemoveJoinToken { token: token.ok_or_else(unknown)? }).await
 }
 
 /// Returns the join secrets that can still admit a node, oldest first.

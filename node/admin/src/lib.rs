@@ -233,7 +233,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn revoke_join_secret(&self, request: Request<RevokeJoinSecretRequest>) -> RpcResult<RevokeJoinSecretReply> {
-        self.revoke(&request.into_inner().id).await?;
+        join_secrets::revoke(self, &request.into_inner().id).await?;
         Ok(Response::new(RevokeJoinSecretReply {}))
     }
 

@@ -22,8 +22,9 @@ use std::sync::Arc;
 /// Creates a gateway with all AWS services. `extend` adds the caller's own services, such as the admin API.
 pub fn build(deps: GatewayDeps, mut backends: Backends, extend: impl FnOnce(Services) -> Services) -> DynamoDbEndpoint {
     if let Some(links) = &backends.links {
-        backends.partition_client = links.with_strong_tables(backends.partition_client);
-        backends.statement_partition_client = links.with_strong_tables(backends.statement_partition_client);
+        backends.partition_client = stator_global_tables_service::with_strong_tables(links, backends.partition_client);
+        backends.statement_partition_client =
+            stator_global_tables_service::with_strong_tables(links, backends.statement_partition_client);
     }
     let (client, context) = (&backends.partition_client, HandlerContext::new(&deps, &backends));
     let extensions = SERVICES.iter().filter_map(|service| service.dynamodb_extension);

@@ -126,6 +126,11 @@ impl NodeResources {
         Ok(NodeResources { environment, registry, directory, failure, log, log_metrics, rows })
     }
 
+    fn process(&self, node_settings: &NodeSettings) -> NodeProcess {
+        let (memory_bytes_max, started) = (node_settings.memory_budget().total(), self.environment.clock.elapsed());
+        NodeProcess { rows: self.rows.clone(), memory_bytes_max, started }
+    }
+
     fn node_deps(
         &self,
         node_settings: &NodeSettings,
@@ -274,18 +279,15 @@ fn start_services(
 ) -> Result<(Arc<Administration>, NodeFunctions, Workflows), ServerError> {
     let (node, is_tls) = (links.node(), node_settings.clients.tls.is_some());
     let shared = SharedClusters::start(node_settings, links, (network, &opened.rows), &mut opened.registry);
-    let function_settings = (&node_settings.functions, node_settings.invocation(is_tls), node_settings.time_scale());
+    let (settings, scale) = (node_settings.all_settings(), node_settings.time_scale());
+    let function_settings = (&node_settings.functions, node_settings.invocation(is_tls), scale);
     let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
     let storage = (data.as_path(), opened.rows.space().clone(), &node_settings.encryption);
     let functions = functions::open(function_settings, storage, endpoints, links, buckets, &mut opened.registry)?;
-    let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
-    let probe = crate::resources::probe((!is_disk_shared).then(|| data.clone()), opened.rows.space().clone());
-    stator_cluster::balance::set_probe(node, probe);
-    let settings = node_settings.all_settings();
-    let (split_bytes, scale) = (settings.jobs.balancer.split_bytes, node_settings.time_scale());
-    let archive =
-        node_settings.stores.open(node, data, opened.rows.space().clone(), split_bytes, scale, &mut opened.registry);
-    links.strong_tables().into_iter().for_each(|tables| archive.set_strong_tables(tables.clone()));
+    set_resource_probe(node, node_settings, &opened.rows);
+    let (split_bytes, space) = (settings.jobs.balancer.split_bytes, opened.rows.space().clone());
+    let archive = node_settings.stores.open(node, data, space, split_bytes, scale, &mut opened.registry);
+    links.strong_tables().into_iter().for_each(|tables| _ = archive.strong_tables.set(tables.clone()));
     links.serve_archive(Arc::new(stator_backup_service::ArchiveServer(archive.clone())));
     let ((invoker, log), acme) = (functions.for_jobs(), node_settings.clients.web.acme.service());
     let jsonata = Arc::new(Evaluators::new(&mut opened.registry));
@@ -293,7 +295,7 @@ fn start_services(
     let fault_calls = FaultCalls::start(node, network.clone(), faults.clone());
     let workflows = {
         let (network, archive, is_simulated) = (network.clone(), archive.clone(), false);
-        let partition_client = links.with_strong_tables(node.partition_client());
+        let partition_client = stator_global_tables_service::with_strong_tables(links, node.partition_client());
         let backends =
             JobBackends { partition_client, network, invoker, log, jsonata, archive, acme, faults, is_simulated };
         stator_assembly::start(node, &settings, backends, &mut opened.registry)
@@ -313,7 +315,6 @@ fn start_services(
         shared,
         audit: audit.clone(),
     };
-    let (memory_bytes_max, started) = (node_settings.memory_budget().total(), opened.environment.clock.elapsed());
     let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
@@ -330,13 +331,19 @@ fn start_services(
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
         encryption: Rewriter::start(rewriter, &mut opened.registry),
-        process: NodeProcess { rows: opened.rows.clone(), memory_bytes_max, started },
+        process: opened.process(node_settings),
         is_tls,
         notices: node_settings.notices(endpoints.1),
         isolation: Arc::default(),
         stopping: CancellationToken::new(),
     });
     Ok((administration, functions, workflows))
+}
+
+fn set_resource_probe(node: &Node, node_settings: &NodeSettings, rows: &RocksRows) {
+    let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
+    let probe = crate::resources::probe((!is_disk_shared).then(|| node_settings.data.clone()), rows.space().clone());
+    stator_cluster::balance::set_probe(node, probe);
 }
 
 /// Creates the cluster's root access key if it needs one, and records changes of root keys in the audit log.

@@ -102,7 +102,7 @@ pub fn open(
     let https = https.map_err(ServerError::io("cannot set up HTTPS for functions"))?;
     let deps = FunctionsDeps {
         environment: environment.clone(),
-        partition_client: links.with_strong_tables(node.partition_client()),
+        partition_client: stator_global_tables_service::with_strong_tables(links, node.partition_client()),
         tables: node.clone(),
         membership: node.clone(),
         runner: runner.clone(),

@@ -102,7 +102,8 @@ pub fn serve(
     if let Some(tls) = tls.clone() {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(tls.reload_periodically()));
     }
-    let dax_client = links.with_strong_tables(cache.partition_client(RequestSource::Dax));
+    let dax_client =
+        stator_global_tables_service::with_strong_tables(links, cache.partition_client(RequestSource::Dax));
     let dax_server = DaxServer::new(dynamodb, dax_client, node.accelerators.clone(), ListLimits::default());
     let dax_server = accelerator.map(|port| dax_server.serve(port, tls.clone(), shutdown.clone()));
     let ports = [(Some(listener), Port::Clients(tls)), (plain, Port::Clients(None)), (operators, Port::Operators)];

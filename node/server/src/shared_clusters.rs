@@ -96,7 +96,7 @@ impl SharedClusters {
             address: catalog.node(links.node().id()).map(|own| own.info.peer_address.clone()).unwrap_or_default(),
             open: Mutex::default(),
         });
-        links.start_strong_tables(host.clone(), settings, registry);
+        stator_global_tables_service::start_strong_tables(links, host.clone(), settings, registry);
         host
     }
 

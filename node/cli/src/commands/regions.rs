@@ -65,35 +65,35 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
                 "{table} is now an ordinary table. It lacks the writes that had not reached its replica in this region"
             ));
         }
-        RegionsCommand::Remove { name } => {
-            let response = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
-            let reply = response.map_err(change_failed)?.into_inner();
-            output::line(&match reply.notified {
-                true => format!("{name} and this region are now unlinked"),
-                false => format!(
-                    "{name} was unlinked here, but it does not answer: if it comes back, remove this region there too"
-                ),
-            });
-            if !reply.regions.is_empty() {
-                let others = reply.regions.join(", ");
-                output::line(&format!(
-                    "still linked: {others}; if {name} is permanently gone, remove it in those regions too"
-                ));
-            }
-            let keys =
-                connect(&target).await?.list_keys(ListKeysRequest {}).await.map_err(call_failed)?.into_inner().keys;
-            let copied = keys.into_iter().filter(|key| key.description.ends_with(&format!("copied from {name}")));
-            let copied: Vec<String> = copied.map(|key| key.access_key_id).collect();
-            if !copied.is_empty() {
-                let ids = copied.join(", ");
-                output::line(&format!(
-                    "access keys copied from {name} are still valid here (remove them with `stator keys delete ID`): \
-                     {ids}"
-                ));
-            }
-        }
+        RegionsCommand::Remove { name } => remove(name, &target).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn remove(name: String, target: &Target) -> Result<(), ServerError> {
+    let response = connect(target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
+    let reply = response.map_err(change_failed)?.into_inner();
+    output::line(&match reply.notified {
+        true => format!("{name} and this region are now unlinked"),
+        false => {
+            format!("{name} was unlinked here, but it does not answer: if it comes back, remove this region there too")
+        }
+    });
+    if !reply.regions.is_empty() {
+        let others = reply.regions.join(", ");
+        output::line(&format!("still linked: {others}; if {name} is permanently gone, remove it in those regions too"));
+    }
+    let keys = connect(target).await?.list_keys(ListKeysRequest {}).await.map_err(call_failed)?.into_inner().keys;
+    let copied = keys.into_iter().filter(|key| key.description.ends_with(&format!("copied from {name}")));
+    let copied: Vec<String> = copied.map(|key| key.access_key_id).collect();
+    if !copied.is_empty() {
+        let ids = copied.join(", ");
+        output::line(&format!(
+            "access keys copied from {name} are still valid here (remove them with `stator keys delete ID`): \
+                     {ids}"
+        ));
+    }
+    Ok(())
 }
 
 /// Confirms the copy, and prints the warnings of `stator status` about IAM entities that conflict between the regions.

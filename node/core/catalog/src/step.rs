@@ -69,8 +69,7 @@ impl Catalog {
             Change::ChangeTags { table, stream, set, remove } => self.change_tags(&table, stream, set, &remove, at),
             Change::ChangeInsights { table, index, mode } => self.change_insights(&table, index.as_deref(), mode, at),
             Change::ChangeTimeToLive { table, attribute, enabled, at_any_time } => {
-                let requested = (attribute, enabled);
-                let change = |catalog: &mut Catalog| time_to_live::change(catalog, &table, requested, at_any_time, at);
+                let change = |it: &mut Catalog| time_to_live::change(it, &table, (attribute, enabled), at_any_time, at);
                 global_tables::apply_client_change(self, &table, at, change)
             }
             Change::TimeToLiveReady { table, changed_ms } => Ok(time_to_live::ready(self, table, changed_ms)),

@@ -10,4 +10,4 @@ mod indexed_write;
 #[cfg(test)]
 mod tests;
 
-pub use follower::{Follower, FollowerChange};
+pub use follower::{Follower, FollowerChange, follows_shared_table};

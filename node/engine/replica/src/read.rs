@@ -11,7 +11,7 @@ use stator_commands::{Command, Refusal, Reply};
 use stator_consensus::{ConsensusError, Group, Leadership};
 use stator_environment::{DiskError, MaxReadTier};
 use stator_mutants::Mutant;
-use stator_partition::{PartitionState, ReadState, command::Answer, resize};
+use stator_partition::{PartitionState, ReadState, command::Answer, resize, strong_tables::follows_shared_table};
 use stator_rows::ReadError;
 use std::{sync::Arc, time::Duration};
 
@@ -130,7 +130,7 @@ fn state_for(shared: &Shared, request: &Request, state: &PartitionState) -> Resu
         return Err(Refusal::DeadlinePassed);
     }
     Ok(match request.consistency {
-        Consistency::Strong if state.follows_shared_table() && request.command.is_client_read() => {
+        Consistency::Strong if follows_shared_table(state) && request.command.is_client_read() => {
             return Err(Refusal::StrongTable);
         }
         Consistency::Strong => state.for_strong_read(&request.command),

@@ -78,23 +78,7 @@ impl link_server::Link for LinkService {
             None => local.clone(),
         };
         if hello.lane == PROBE_LANE {
-            // `--join` may name the node itself, as when all nodes share one configuration.
-            if hello.process_id == local.identity.process {
-                return Err(Status::failed_precondition(
-                    "the node connected to its own address: --join must also name another node",
-                ));
-            }
-            let verified = !local.links_are_suspended.load(Ordering::SeqCst);
-            local.would_trust(&hello, &caller).map_err(|error| match error {
-                // Two processes use this node's id. This process is still starting, and it may be the one whose data
-                // directory is a copy. So it must not block the other process.
-                HandshakeError::InUse(node) if node == local.identity.node && !verified => {
-                    Status::unavailable("the node is starting")
-                }
-                error => self.refuse(&hello.cluster_id, error),
-            })?;
-            let (hello, peer_addresses) = (Some(local.handshake().probe()), local.addresses.addresses());
-            let answer = Batch { hello, peer_addresses, verified, ..Batch::default() };
+            let answer = self.answer_probe(local, &hello, &caller)?;
             return Ok(Response::new(Box::pin(stream::iter([Ok(answer)]))));
         }
         if local.links_are_suspended.load(Ordering::SeqCst) {
@@ -137,6 +121,31 @@ fn not_in_shared_cluster() -> Status {
 }
 
 impl LinkService {
+    fn answer_probe(
+        &self,
+        local: &LocalNode,
+        hello: &stator_proto::link::Hello,
+        caller: &Caller,
+    ) -> Result<Batch, Status> {
+        // `--join` may name the node itself, as when all nodes share one configuration.
+        if hello.process_id == local.identity.process {
+            return Err(Status::failed_precondition(
+                "the node connected to its own address: --join must also name another node",
+            ));
+        }
+        let verified = !local.links_are_suspended.load(Ordering::SeqCst);
+        local.would_trust(hello, caller).map_err(|error| match error {
+            // Two processes use this node's id. This process is still starting, and it may be the one whose data
+            // directory is a copy. So it must not block the other process.
+            HandshakeError::InUse(node) if node == local.identity.node && !verified => {
+                Status::unavailable("the node is starting")
+            }
+            error => self.refuse(&hello.cluster_id, error),
+        })?;
+        let (hello, peer_addresses) = (Some(local.handshake().probe()), local.addresses.addresses());
+        Ok(Batch { hello, peer_addresses, verified, ..Batch::default() })
+    }
+
     /// Converts a handshake error into a gRPC status. The codes for [`HandshakeError::Stale`] and
     /// [`HandshakeError::Removed`] mean that the calling node must stop.
     fn refuse(&self, cluster: &str, error: HandshakeError) -> Status {

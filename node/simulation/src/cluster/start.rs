@@ -32,12 +32,17 @@ pub(super) async fn start(
     let AllSettings { consensus, replica, cluster, mut jobs, .. } = settings.clone();
     // Nothing would limit the number of partitions under the run's own balancer settings.
     jobs.balancer = Default::default();
-    links.start_strong_tables(Arc::new(host), strong::Settings { consensus, replica, cluster, jobs }, &mut job_metrics);
+    stator_global_tables_service::start_strong_tables(
+        &links,
+        Arc::new(host),
+        strong::Settings { consensus, replica, cluster, jobs },
+        &mut job_metrics,
+    );
     let archive = stores.open(id, &node);
-    links.strong_tables().into_iter().for_each(|tables| archive.set_strong_tables(tables.clone()));
+    links.strong_tables().into_iter().for_each(|tables| _ = archive.strong_tables.set(tables.clone()));
     let functions = Arc::new(Functions::new(world, &node, archive.buckets.clone()));
     let backends = JobBackends {
-        partition_client: links.with_strong_tables(node.partition_client()),
+        partition_client: stator_global_tables_service::with_strong_tables(&links, node.partition_client()),
         network: network.clone(),
         invoker: functions.clone(),
         log: functions,

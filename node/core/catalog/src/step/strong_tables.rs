@@ -110,6 +110,11 @@ fn create(
     new.replicas.iter().try_for_each(|(_, settings)| check_settings(&table, settings))?;
     let regions = regions_of(catalog, new)?;
     let own = catalog.regions().own().ok_or(CatalogRefusal::NotInitialised)?;
+    // Tables that are created at the same time each propose a new cluster, and must all use the first one.
+    let strong = &catalog.replication.strong;
+    let in_use = strong.tables.values().filter(|table| !table.has_ended()).map(|table| table.cluster);
+    let mut same = in_use.filter(|id| strong.clusters.get(id).is_some_and(|known| known.regions == regions));
+    let cluster = if strong.clusters.contains_key(&cluster) { cluster } else { same.next().unwrap_or(cluster) };
     match catalog.replication.strong.clusters.get(&cluster) {
         Some(known) if known.regions != regions => return invalid("The shared cluster has other regions".to_owned()),
         Some(_) => {}

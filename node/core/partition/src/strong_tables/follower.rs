@@ -118,11 +118,9 @@ impl parts::InFlight<FollowerChange> for InFlight {
     }
 }
 
-impl PartitionState {
-    /// Returns whether the partition belongs to a replica table, so that it may lack acknowledged writes.
-    pub fn follows_shared_table(&self) -> bool {
-        self.parts.follower.follow.group.is_some()
-    }
+/// Returns whether the partition belongs to a replica table, so that it may lack acknowledged writes.
+pub fn follows_shared_table(state: &PartitionState) -> bool {
+    state.parts.follower.follow.group.is_some()
 }
 
 impl Effects {
@@ -136,10 +134,10 @@ impl Effects {
 }
 
 impl EvalReader<'_> {
-    /// Like [`PartitionState::follows_shared_table`], including the changes that are not applied yet.
+    /// Like [`follows_shared_table`], including the changes that are not applied yet.
     pub(crate) fn follows_shared_table(&mut self) -> bool {
         if self.in_flight().follower.0.is_empty() {
-            return self.state().follows_shared_table();
+            return follows_shared_table(self.state());
         }
         self.follower().follow.group.is_some()
     }

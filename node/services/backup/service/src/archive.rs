@@ -63,7 +63,8 @@ pub struct Archive {
     pub(crate) environment: Environment,
     pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) tables: Arc<dyn Tables>,
-    strong_tables: OnceLock<Arc<StrongTables>>,
+    /// Makes backups and exports of a strongly consistent global table wait for the writes of its other regions.
+    pub strong_tables: OnceLock<Arc<StrongTables>>,
     /// The random id that identifies this process in the archive's lease file.
     pub(crate) session: u64,
     pub(crate) lease: Mutex<LeaseObserver>,
@@ -99,11 +100,6 @@ impl Archive {
             compared: Mutex::default(),
             failure,
         })
-    }
-
-    /// Makes backups and exports of a strongly consistent global table wait for the writes of its other regions.
-    pub fn set_strong_tables(&self, tables: Arc<StrongTables>) {
-        _ = self.strong_tables.set(tables);
     }
 
     /// Returns the store at `location` with this node's encryption keys, or the cluster's own store for `None`.

@@ -42,6 +42,14 @@ pub async fn list_regions(links: &Arc<Links>) -> Result<ListRegionsReply, Status
     Ok(ListRegionsReply { name: own.name, id: own.id.to_string(), regions: regions.await })
 }
 
+/// Returns the error for a call that needs an eventually consistent global table.
+fn not_eventual(catalog: &stator_catalog::Catalog, table: &stator_catalog::TableDescription) -> Status {
+    Status::failed_precondition(match catalog.regions().strong().get(table.id) {
+        Some(_) => format!("{} is strongly consistent, so it has no conflicts and needs no verification", table.name),
+        None => format!("{} has no replica in another region", table.name),
+    })
+}
+
 /// Makes this region's replica of a strongly consistent global table an ordinary table, without the other regions.
 pub async fn detach_table(links: &Links, name: &str) -> Result<(), Status> {
     let table = links.node().catalog().table(name).map(|table| table.id);

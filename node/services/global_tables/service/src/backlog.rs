@@ -36,6 +36,9 @@ pub async fn backlogs(node: &Arc<Node>, deadline: Deadline) -> BTreeMap<RegionId
         partners.iter().for_each(|region| backlogs.entry(*region).or_default().tables += 1);
         queries.extend((!partners.is_empty()).then_some((table, partners)));
     }
+    for strong in catalog.regions().strong().tables.values().filter(|strong| !strong.has_ended()) {
+        strong.global.others(own).for_each(|(region, _)| backlogs.entry(region).or_default().tables += 1);
+    }
     let (client, catalog) = (&node.partition_client(), &*catalog);
     let answers = stream::iter(queries).map(|(table, partners)| async move {
         (partners, client.ask_with_retired((catalog, table), &DescribeRegionFeeds, deadline).await)

@@ -32,7 +32,7 @@ pub use backlog::{Backlog, backlogs};
 pub use conflicts::{ClusterConflicts, Conflict, ConflictQuery};
 pub use controllers::anti_entropy::AntiEntropySettings;
 pub use jobs::{JobSettings, are_replicas_changing, start_jobs};
-pub use links::Links;
+pub use links::{Links, start_strong_tables, with_strong_tables};
 pub use messages::{
     Answer, ClientReply, ClientRequest, HandshakeResult, Message, Principal, PrincipalAttributes, ReplicaAccess,
     SharedTable,

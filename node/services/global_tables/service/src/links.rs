@@ -47,6 +47,22 @@ pub struct Links {
     pub(crate) unreachable: Mutex<BTreeMap<String, String>>,
 }
 
+/// Makes the node take part in its region's strongly consistent global tables. A second call has no effect.
+pub fn start_strong_tables(
+    links: &Links,
+    host: Arc<dyn MemberHost>,
+    settings: strong::Settings,
+    registry: &mut Registry,
+) {
+    let start = || StrongTables::start((&links.node, &links.network), host, settings, registry);
+    links.service.strong_tables.get_or_init(start);
+}
+
+/// Returns a client that serves strongly consistent global tables too, and leaves everything else to `local`.
+pub fn with_strong_tables(links: &Links, local: Arc<dyn PartitionClient>) -> Arc<dyn PartitionClient> {
+    links.strong_tables().map_or(local.clone(), |tables| tables.client(local))
+}
+
 impl Links {
     /// Starts serving linked regions, and performs periodic handshakes with them for as long as the node runs.
     pub fn start(node: &Arc<Node>, network: Arc<dyn Network>, registry: &mut Registry) -> Arc<Links> {
@@ -89,20 +105,9 @@ impl Links {
         let _ = self.service.archive_handler.set(handler);
     }
 
-    /// Makes the node take part in its region's strongly consistent global tables. A second call has no effect.
-    pub fn start_strong_tables(&self, host: Arc<dyn MemberHost>, settings: strong::Settings, registry: &mut Registry) {
-        let start = || StrongTables::start((&self.node, &self.network), host, settings, registry);
-        self.service.strong_tables.get_or_init(start);
-    }
-
     /// Returns the node's strongly consistent global tables, once it has started them.
     pub fn strong_tables(&self) -> Option<&Arc<StrongTables>> {
         self.service.strong_tables.get()
-    }
-
-    /// Returns a client that serves strongly consistent global tables too, and leaves everything else to `local`.
-    pub fn with_strong_tables(&self, local: Arc<dyn PartitionClient>) -> Arc<dyn PartitionClient> {
-        self.strong_tables().map_or(local.clone(), |tables| tables.client(local))
     }
 
     /// Returns the latest error of each linked region that this node cannot reach, by region name.
@@ -167,6 +172,9 @@ impl Links {
     pub async fn unlink(&self, region: &LinkedRegion) -> Result<bool, String> {
         let change = RegionChange::Unlink { id: region.id };
         handshake::dry_run(&self.node, &change)?;
+        if let Some(table) = self.strong_tables().and_then(|tables| tables.table_shared_with(region.id)) {
+            return Err(stator_catalog::RegionRefusal::HasStrongTable(table).to_string());
+        }
         let known = Links::known_regions(&self.node.catalog());
         // Notify the region first, because it cannot be reached once it is unlinked locally.
         let response =

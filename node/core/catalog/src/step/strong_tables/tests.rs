@@ -76,3 +76,12 @@ fn table_and_shared_cluster_can_be_deleted_only_after_the_table_has_ended() {
     assert_eq!(done(&mut catalog, remove().into()), Outcome::Done);
     done(&mut catalog, delete());
 }
+
+#[test]
+fn tables_that_each_propose_a_new_cluster_for_the_same_regions_share_the_first() {
+    let (mut catalog, _) = region();
+    active(&mut catalog, spec("u"));
+    done(&mut catalog, create("t", ["a", "b"], 1));
+    done(&mut catalog, create("u", ["b", "a"], 2));
+    assert_eq!(Vec::from_iter(catalog.regions().strong().clusters.keys()), [&1]);
+}

@@ -15,7 +15,7 @@ use stator_aws::{
 use stator_catalog::{
     GlobalTable, OnDemandLimit, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableClass, TableReplica,
     global_table::settings::{ReadCapacity, ReplicaSettings, SettingName},
-    strong_table::{NewRegions, StrongTable},
+    strong_table::{NewRegions, Phase, StrongTable},
 };
 use stator_item::RegionId;
 use std::collections::BTreeMap;
@@ -245,10 +245,14 @@ fn read_capacity(members: Members<'_>) -> Result<ReadCapacity, ApiError> {
 
 /// Writes the members that only a strongly consistent global table has.
 pub(crate) fn write_consistency(strong: &StrongTable, table: &mut Object<'_>) {
+    // After a failed creation the table is an ordinary one.
+    if matches!(strong.phase, Phase::Ended(Some(_))) {
+        return;
+    }
     render::string("STRONG", table.member("MultiRegionConsistency"));
     // AWS has no status for a witness whose creation has failed.
-    let is_shown = |witness: &&TableReplica| !matches!(witness.status, ReplicaStatus::Gone | ReplicaStatus::Failed(_));
-    if let Some(witness) = strong.witness.as_ref().filter(is_shown) {
+    let is_listed = |witness: &&TableReplica| !matches!(witness.status, ReplicaStatus::Gone | ReplicaStatus::Failed(_));
+    if let Some(witness) = strong.witness.as_ref().filter(is_listed) {
         let mut list = List::begin(table.member("GlobalTableWitnesses"));
         let mut object = Object::begin(list.element());
         render::string(&witness.region, object.member("RegionName"));

@@ -100,8 +100,8 @@ impl UpdateTable {
     }
 
     /// Returns the catalog change for this request. `group` is a random id that identifies the table across regions if
-    /// this request turns it into a global table. Returns `None` for a request that starts or ends a strongly consistent
-    /// global table, which involves more than this region's catalog.
+    /// this request turns it into a global table. Returns `None` for a request that starts or ends a strongly
+    /// consistent global table, which involves more than this region's catalog.
     pub fn change(self, group: u128) -> Option<Change> {
         let table = self.table.name;
         let change = match (self.replica, self.disassociation_protection) {

@@ -72,8 +72,15 @@ fn authorize_creation(handler: &OperationHandler<'_>, input: &CreateTable) -> Re
 }
 
 pub(super) async fn update_table(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
-    let input = UpdateTable::parse(handler.body)?;
+    let mut input = UpdateTable::parse(handler.body)?;
     let Authorized { allowed, resource: found } = handler.find_table(&input.table).await?;
+    // One replica may be all that a strongly consistent table has left.
+    if let (Some(table), Some(ReplicaRequest::One(update))) = (&found, &input.replica)
+        && update.action == ReplicaAction::Delete
+        && handler.gateway.tables.catalog().regions().strong().tables.contains_key(&table.id)
+    {
+        input.replica = Some(ReplicaRequest::DeleteAll { replicas: vec![update.region.clone()], witness: None });
+    }
     if let (Some(table), Some(request)) = (&found, &input.replica) {
         replica_policies::authorize(handler, table, request).await?;
     }

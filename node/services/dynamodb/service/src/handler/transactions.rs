@@ -49,10 +49,24 @@ async fn render_if_committed(
     Ok(())
 }
 
+/// Returns the tables of a transaction. As in DynamoDB, none may be a strongly consistent global table.
+async fn transaction_tables<'n>(
+    handler: &mut OperationHandler<'_>,
+    actions: impl Iterator<Item = TableAction<'n>>,
+) -> Result<Authorized<TablesByName>, ApiError> {
+    let (tables, catalog) = (handler.authorized_tables(actions).await?, handler.gateway.tables.catalog());
+    if tables.values().any(|table| catalog.regions().strong().get(table.id).is_some()) {
+        return Err(ApiError::validation(
+            "Transactions are not supported for global tables with MultiRegionConsistency set to STRONG.",
+        ));
+    }
+    Ok(tables)
+}
+
 impl OperationHandler<'_> {
     /// Executes a TransactWriteItems, and returns its tables and outcome.
     pub async fn transact_write(&mut self, input: &TransactWriteItems) -> Result<(TablesByName, Outcome), ApiError> {
-        let tables = self.transaction_tables(input.actions()).await;
+        let tables = transaction_tables(self, input.actions()).await;
         let planned = tables.and_then(|tables| input.writes(&tables).map(|writes| (tables, writes)));
         let (mut tables, (writes, request)) = match planned {
             Ok(planned) => planned,
@@ -113,7 +127,7 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn execute_transaction(&mut self) -> Result<(), ApiError> {
         let input = ExecuteTransaction::parse(self.body)?;
-        let tables = self.transaction_tables(input.actions()).await;
+        let tables = transaction_tables(self, input.actions()).await;
         let tables = match tables {
             Ok(tables) => tables,
             Err(error) => return render_if_committed(self, &input, error).await,
@@ -158,7 +172,7 @@ impl OperationHandler<'_> {
 
     /// Executes a TransactGetItems, and returns its tables and the items in request order.
     pub async fn transact_get(&mut self, input: &TransactGetItems) -> Result<(TablesByName, Vec<GetReply>), ApiError> {
-        let mut tables = self.transaction_tables(input.actions()).await?;
+        let mut tables = transaction_tables(self, input.actions()).await?;
         let mut items = read(self, tables.allowed, input.gets(&tables)?).await;
         if items == Err(Refusal::NoSuchTable)
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
@@ -169,20 +183,6 @@ impl OperationHandler<'_> {
         Ok((tables.resource, items?))
     }
 
-    /// Returns the tables of a transaction. As in DynamoDB, none may be a strongly consistent global table.
-    async fn transaction_tables<'n>(
-        &mut self,
-        actions: impl Iterator<Item = TableAction<'n>>,
-    ) -> Result<Authorized<TablesByName>, ApiError> {
-        let (tables, catalog) = (self.authorized_tables(actions).await?, self.gateway.tables.catalog());
-        if tables.values().any(|table| catalog.regions().strong().get(table.id).is_some()) {
-            return Err(ApiError::validation(
-                "Transactions are not supported for global tables with MultiRegionConsistency set to STRONG.",
-            ));
-        }
-        Ok(tables)
-    }
-
     /// Refreshes the possibly stale catalog copy, and returns the current tables if any was recreated under the same
     /// name.
     async fn find_recreated_tables<'n>(
@@ -191,7 +191,7 @@ impl OperationHandler<'_> {
         actions: impl Iterator<Item = TableAction<'n>>,
     ) -> Result<Option<Authorized<TablesByName>>, ApiError> {
         self.refresh_catalog().await?;
-        let tables = self.transaction_tables(actions).await?;
+        let tables = transaction_tables(self, actions).await?;
         let is_same = tables.iter().all(|(name, table)| stale.get(name).is_some_and(|stale| stale.id == table.id));
         Ok((!is_same).then_some(tables))
     }

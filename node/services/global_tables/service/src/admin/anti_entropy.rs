@@ -39,7 +39,7 @@ impl AntiEntropy {
         let table =
             catalog.table(name).ok_or_else(|| Status::not_found(format!("table {name} does not exist")))?.clone();
         if !is_replicated(&catalog, table.id) {
-            return Err(Status::failed_precondition(format!("{name} has no replica in another region")));
+            return Err(super::not_eventual(&catalog, &table));
         }
         let passes = catalog.anti_entropy.tables.get(&table.id).cloned().unwrap_or_default();
         Ok(GlobalTableView { catalog, table, passes })

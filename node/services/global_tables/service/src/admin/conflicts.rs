@@ -18,7 +18,7 @@ pub async fn list(links: &Links, request: ListConflictsRequest) -> Result<ListCo
     let missing = || Status::not_found(format!("table {} does not exist", request.table));
     let table = catalog.table(&request.table).ok_or_else(missing)?;
     if catalog.regions().table(table.id).is_none() {
-        return Err(Status::failed_precondition(format!("{} has no replica in another region", table.name)));
+        return Err(super::not_eventual(&catalog, table));
     }
     let ListConflictsRequest { position, with_items, .. } = request;
     let after = position.iter().map(|(node, number)| (NodeId(*node), *number)).collect();

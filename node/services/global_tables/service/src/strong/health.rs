@@ -4,7 +4,7 @@ use super::{
     StrongTables, local_id, sender,
     state::{Records, Stage},
 };
-use stator_catalog::{Catalog, strong_table::Phase};
+use stator_catalog::{Catalog, global_table::can_sync_settings, strong_table::Phase};
 use stator_cluster::{NoMajority, Node};
 use stator_item::{PartitionId, RegionId};
 use stator_partition::cursors::{self, Cursor};
@@ -39,8 +39,11 @@ impl StrongTables {
         let (before, mut led) = (std::mem::take(&mut backlogs.0), 0);
         for member in members.values() {
             let catalog = member.catalog();
-            let active = catalog.section::<Records>().0.values().filter_map(|record| match record.stage {
-                Stage::Active(table) => Some((table, record)),
+            let active = catalog.section::<Records>().0.values().filter_map(|record| match &record.stage {
+                Stage::Active(table) => Some((*table, record)),
+                Stage::Removing(removal) if removal.failure.is_none() => {
+                    Some((catalog.table(&record.shared_name())?.id, record))
+                }
                 _ => None,
             });
             let active: BTreeMap<_, _> = active.collect();
@@ -95,7 +98,8 @@ impl StrongTables {
                 ));
             }
         }
-        warnings.into_iter().chain(failed_creations(&catalog).filter(|_| self.node.leads_catalog())).collect()
+        let of_tables = failed_creations(&catalog).chain(refused_settings(&catalog));
+        warnings.into_iter().chain(of_tables.filter(|_| self.node.leads_catalog())).collect()
     }
 }
 
@@ -113,6 +117,14 @@ fn cluster_problems(member: &Node) -> Vec<String> {
         "no second region is reachable, so writes and strongly consistent reads of its tables fail".to_owned()
     });
     no_majority.into_iter().chain(silent).collect()
+}
+
+fn refused_settings(catalog: &Catalog) -> impl Iterator<Item = String> {
+    let active = catalog.regions().strong().tables.iter().filter(|(_, it)| matches!(it.phase, Phase::Active(_)));
+    active.filter_map(|(table, _)| {
+        let (refusal, name) = (can_sync_settings(catalog, *table, 0).err()?, &catalog.table_by_id(*table)?.name);
+        Some(format!("table {name} cannot adopt a setting of another region, so change it there again: {refusal}"))
+    })
 }
 
 fn failed_creations(catalog: &Catalog) -> impl Iterator<Item = String> {

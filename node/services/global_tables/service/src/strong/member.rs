@@ -216,7 +216,7 @@ impl Member {
             }
             let is_new = self.tables.problems.lock().insert(self.id, error.to_string()) != Some(error.to_string());
             if is_new && wait == BACKOFF.max {
-                tracing::warn!(%error, "cannot take part in the shared cluster of strongly consistent tables; retrying");
+                tracing::warn!(%error, "cannot take part in the shared cluster of strong tables; retrying");
             }
             self.stop.run_until_cancelled(environment.sleep(wait)).await;
             wait = BACKOFF.after(wait);
@@ -366,7 +366,7 @@ impl Member {
         })?;
         let jobs = Jobs::start(&node, &self.tables.settings.jobs, registry);
         jobs.run_consumer(Arc::new(Sender { tables: self.tables.clone(), shared: node.clone() }));
-        node.run("shared tables", shared_controller::run(node.clone()));
+        node.run("shared tables", shared_controller::run(self.tables.clone(), node.clone()));
         self.tables.members.write().insert(self.id, node.clone());
         self.tables.problems.lock().remove(&self.id);
         tracing::info!(node = %node.id(), "started in a shared cluster for strongly consistent tables");

@@ -52,8 +52,8 @@ impl Part<'_> {
         };
         let applied = self.apply(batch, batch.continuation, own(&batch.changes)).await?;
         let Some((range, items)) = batch.page.as_ref().filter(|_| applied == Applied::All) else { return Ok(applied) };
-        // The partition is at the end of the batch now. So nothing can add a key to the range after it is listed, except
-        // a later change, and then the partition refuses the page.
+        // The partition is at the end of the batch now. So nothing can add a key to the range after it is listed,
+        // except a later change, and then the partition refuses the page.
         let (copied, mut range): (BTreeSet<&Key>, KeyRange) =
             (items.iter().map(|item| &item.key).collect(), range.clone());
         loop {

@@ -30,8 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a table that is an ordinary one again still shows the replicas that other regions have not deleted yet.
 const DELETION_WAIT: Duration = Duration::from_secs(10);
 const IN_FLIGHT_MAX: usize = 64;
-pub(super) const NOT_EMPTY: &str = "Only an empty table can become a global table with MultiRegionConsistency set to STRONG. Create an empty table, \
-     add its replicas, and then copy the items into it.";
+pub(super) const NOT_EMPTY: &str = "Only an empty table can become a global table with MultiRegionConsistency set to \
+    STRONG. Create an empty table, add its replicas, and then copy the items into it.";
 
 /// What this node knows about a replica table since it leads the catalog.
 #[derive(Clone)]
@@ -125,11 +125,18 @@ impl Controller {
     /// Takes the next step, as the leaders' versions of both catalogs demand it.
     async fn advance(&self, cluster: u128, group: u128) -> Result<(), Refusal> {
         let (node, member) = (&*self.tables.node, self.tables.member(cluster));
-        let mut shared = None;
+        let phase = || async move {
+            let catalog = node.fresh_catalog(node.deadline(REQUEST_TIMEOUT)).await.ok_or(Refusal::DeadlinePassed)?;
+            Ok::<_, Refusal>(catalog.regions().strong().of_group(group).map(|(_, strong)| strong.phase.clone()))
+        };
+        let (before, mut shared) = (phase().await?, None);
         if let Some(member) = &member {
             shared = member.fresh_catalog(member.deadline(REQUEST_TIMEOUT)).await;
         }
-        node.fresh_catalog(node.deadline(REQUEST_TIMEOUT)).await.ok_or(Refusal::DeadlinePassed)?;
+        // A later leader may have changed both catalogs meanwhile. A new phase must not meet an old record.
+        if phase().await? != before {
+            return Ok(());
+        }
         match (self.next_step(group, shared.as_deref()), member, shared) {
             (Some(Step::Follow(table)), ..) => self.follow(table).await,
             (Some(Step::Unfollow(table)), ..) => unfollow(node, table).await,
@@ -246,10 +253,11 @@ impl View<'_> {
 
     /// Returns the step that the record's stage demands of a replica table that follows the shared table.
     fn by_stage(&self, table: &TableDescription, strong: &StrongTable, record: &Record) -> Option<Step> {
-        let end = |keeper: RegionId, failure: &Option<String>| match keeper == self.own || table.deletion_protection {
-            true => self.advance(strong, Phase::Ending(failure.clone())),
-            false => Step::Local(StrongTableChange::DeleteReplica(self.group).into()),
-        };
+        let end =
+            |remaining: RegionId, failure: &Option<String>| match remaining == self.own || table.deletion_protection {
+                true => self.advance(strong, Phase::Ending(failure.clone())),
+                false => Step::Local(StrongTableChange::DeleteReplica(self.group).into()),
+            };
         match (&record.stage, &strong.phase) {
             (Stage::Prepared(_), Phase::Creating) if record.awaited_regions().is_empty() => {
                 Some(self.advance(strong, Phase::Activating))
@@ -258,8 +266,10 @@ impl View<'_> {
             (Stage::Active(shared), phase) if *phase != Phase::Active(*shared) => {
                 Some(self.advance(strong, Phase::Active(*shared)))
             }
-            (Stage::Removing(removal), _) if removal.failure.is_some() => Some(end(removal.keeper, &removal.failure)),
-            (Stage::Removed(removal), _) => Some(end(removal.keeper, &removal.failure)),
+            (Stage::Removing(removal), _) if removal.failure.is_some() => {
+                Some(end(removal.remaining, &removal.failure))
+            }
+            (Stage::Removed(removal), _) => Some(end(removal.remaining, &removal.failure)),
             _ => None,
         }
     }
@@ -334,8 +344,8 @@ fn timeout_reason(strong: &StrongTable, record: Option<&Record>) -> String {
             .collect()
     });
     format!(
-        "The table is still an ordinary table, because region {} was not ready within {} seconds. Check that every node \
-         of the three regions can reach the peer addresses of all others, and try again.",
+        "The table is still an ordinary table, because region {} was not ready within {} seconds. Check that every \
+         node of the three regions can reach the peer addresses of all others, and try again.",
         awaited.join(" or "),
         CREATION_TIMEOUT.as_secs()
     )

@@ -4,16 +4,17 @@ use super::{
     REQUEST_TIMEOUT, StrongTables,
     region_controller::NOT_EMPTY,
     shared_controller::Backlog,
-    state::{self, RecordChange, Stage},
+    state::{self, RecordChange, Records, Stage},
 };
 use futures::future::join_all;
 use stator_catalog::{
-    Catalog, CatalogRefusal, Change, KeySpan, ReplicaStatus, Stamp, TableDescription,
+    AcceleratorView, Catalog, CatalogRefusal, Change, KeySpan, ReplicaStatus, Stamp, TableDescription,
+    global_table::no_replica_message,
     strong_table::{NewRegions, Phase, StrongTableChange, only_one_replica},
 };
-use stator_cluster::{ChangeError, Deadline};
+use stator_cluster::{ChangeError, Deadline, NoMajority};
 use stator_commands::{Refusal, strong_tables::ListKeys};
-use stator_item::{RegionId, TableId};
+use stator_item::{NodeId, RegionId, TableId};
 use stator_jobs::{broadcast, change_catalog};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,7 @@ use std::{
 /// Interval at which a backup asks whether the replica table has caught up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the reply to a removal waits for the local catalog to show it.
-const SHOW_TIMEOUT: Duration = Duration::from_secs(2);
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn invalid<T>(text: String) -> Result<T, ChangeError> {
     Err(CatalogRefusal::Invalid(text).into())
@@ -44,15 +45,13 @@ impl StrongTables {
             .map(|(id, _)| *id)
             .collect();
         let (group, new_cluster) = (random.next_u128(), random.next_u128());
+        // The first node of a shared cluster stores data, which an accelerator must not.
+        let (alive, stores) = (node.alive(), |id: &NodeId| AcceleratorView(&catalog).is_storage_node(*id));
+        let first_node = [node.id()].into_iter().chain(alive.iter().copied()).find(stores);
+        let first_node = first_node.ok_or(ChangeError::DeadlinePassed)?;
         let change = |clusters: &[u128]| {
             let (table, cluster) = (table.name.clone(), clusters.first().copied().unwrap_or(new_cluster));
-            Change::from(StrongTableChange::Create {
-                table,
-                regions: regions.clone(),
-                group,
-                cluster,
-                first_node: node.id(),
-            })
+            Change::from(StrongTableChange::Create { table, regions: regions.clone(), group, cluster, first_node })
         };
         Catalog::clone(&catalog).step(change(&clusters), &Stamp { now_ms: node.environment().clock.wall_ms() })?;
         if !self.is_empty(table.id).await.map_err(|_| ChangeError::DeadlinePassed)? {
@@ -110,17 +109,26 @@ impl StrongTables {
             }
             _ => return Err(CatalogRefusal::ReplicasBusy.into()),
         }
-        let others: BTreeSet<&String> = strong.global.others(own).map(|(_, replica)| &replica.region).collect();
-        let own_witness = strong.witness.as_ref().filter(|it| it.status != ReplicaStatus::Gone).map(|it| &it.region);
-        if others != replicas.iter().collect() || own_witness != witness {
+        // A region that has left may be named, but need not be.
+        let others = strong.global.replicas.iter().filter(|(region, _)| **region != own).map(|(_, replica)| replica);
+        let (others, named): (Vec<_>, BTreeSet<_>) =
+            (others.chain(&strong.witness).collect(), replicas.iter().chain(witness).collect());
+        if let Some(unknown) = named.iter().find(|name| others.iter().all(|other| other.region != ***name)) {
+            return invalid(no_replica_message(unknown));
+        }
+        if others.iter().any(|other| other.status != ReplicaStatus::Gone && !named.contains(&other.region)) {
             return Err(only_one_replica().into());
+        }
+        // The table takes no writes until this region has all of them, so do not start while it cannot catch up.
+        if !self.catch_up(table, deadline).await {
+            return Err(CatalogRefusal::ReplicasBusy.into());
         }
         let member = self.member(strong.cluster).ok_or(ChangeError::DeadlinePassed)?;
         member.change(RecordChange::Remove(group, own).into(), deadline).await?;
-        let is_shown = |catalog: &Catalog| {
+        let is_visible = |catalog: &Catalog| {
             catalog.regions().strong().get(table).is_none_or(|strong| strong.table_status(own).is_some())
         };
-        self.node.wait_for_catalog(is_shown, self.node.deadline(SHOW_TIMEOUT)).await;
+        self.node.wait_for_catalog(is_visible, self.node.deadline(VISIBLE_TIMEOUT)).await;
         Ok(())
     }
 
@@ -151,6 +159,17 @@ impl StrongTables {
         }
     }
 
+    /// Returns a working table whose writes this region and `other` both vote on. A witness has no table of its own, so
+    /// its catalog cannot tell.
+    pub(crate) fn table_shared_with(&self, other: RegionId) -> Option<String> {
+        let members: Vec<_> = self.members.read().values().cloned().collect();
+        members.iter().filter(|member| NoMajority::seen_by(member).is_none()).find_map(|member| {
+            let catalog = member.catalog();
+            let mut active = catalog.section::<Records>().0.values().filter(|it| matches!(it.stage, Stage::Active(_)));
+            active.find(|record| record.has(other) && record.has(self.region())).map(|record| record.spec.name.clone())
+        })
+    }
+
     /// Waits until the local table has every write that was acknowledged in any region before the call, so that a
     /// backup has them too. Returns `false` if that is not known by the deadline. Other kinds of table never wait.
     pub async fn catch_up(&self, table: TableId, deadline: Deadline) -> bool {
@@ -160,7 +179,9 @@ impl StrongTables {
         let Some(member) = self.member(strong.cluster) else { return false };
         let wait = async {
             let earlier = Backlog::of(&member, shared).await?;
-            while !Backlog::of(&member, shared).await?.has_delivered(&earlier, self.region()) {
+            while !Backlog::of(&member, shared).await?.has_delivered(&earlier, self.region())
+                || !earlier.is_confirmed(self, &member, (self.region(), strong.global.group)).await
+            {
                 environment.sleep(CATCH_UP_INTERVAL).await;
             }
             Ok::<(), Refusal>(())

@@ -3,19 +3,20 @@
 //! Every step may be repeated or arrive late, because each global table has its own shared table and name.
 
 use super::{
-    CREATION_TIMEOUT,
+    CREATION_TIMEOUT, REQUEST_TIMEOUT, StrongTables,
+    messages::{Request, Response},
     state::{Record, RecordChange, Records, Stage},
 };
 use parking_lot::Mutex;
 use stator_catalog::{
-    BillingSpec, Catalog, Change, PartitionDescription, TableDescription, TableSpec, TableStatus, voters,
+    BillingSpec, Catalog, Change, KeySpan, PartitionDescription, TableDescription, TableSpec, TableStatus, voters,
 };
 use stator_changelog::SequenceNumber;
 use stator_cluster::Node;
 use stator_commands::{
     Refusal,
     regions::{DescribeRegionFeeds, FenceWrites, Replicate},
-    strong_tables::NO_REGION,
+    strong_tables::{Applied, ChangeBatch, Continuation, NO_REGION, RestartCopy},
 };
 use stator_environment::InFlight;
 use stator_item::{PartitionId, RegionId, TableId};
@@ -42,12 +43,13 @@ struct Known {
 }
 
 struct Controller {
+    tables: Arc<StrongTables>,
     shared: Arc<Node>,
     known: Mutex<BTreeMap<u128, Known>>,
 }
 
-pub(super) async fn run(shared: Arc<Node>) {
-    let controller = Arc::new(Controller { shared: shared.clone(), known: Mutex::default() });
+pub(super) async fn run(tables: Arc<StrongTables>, shared: Arc<Node>) {
+    let controller = Arc::new(Controller { tables, shared: shared.clone(), known: Mutex::default() });
     let (in_flight, tasks) = (InFlight::new(IN_FLIGHT_MAX), &*shared.environment().tasks);
     watch_catalog(&shared, POLL_INTERVAL, || {
         let (catalog, leads) = (shared.catalog(), shared.leads_catalog());
@@ -114,9 +116,12 @@ impl Controller {
             (Stage::Removing(removal), Some(table)) if table.status == TableStatus::Active => {
                 if removal.failure.is_none() {
                     let mut regions = record.replicas();
-                    regions.retain(|region| *region == removal.keeper || waited < LAST_CHANGES_TIMEOUT);
+                    regions.retain(|region| *region == removal.remaining || waited < LAST_CHANGES_TIMEOUT);
                     broadcast(shared, table.id, &FenceWrites::Permanently).await?;
-                    if !Backlog::of(shared, table.id).await?.is_delivered_to(&regions) {
+                    let (backlog, receiver) = (Backlog::of(shared, table.id).await?, (removal.remaining, group));
+                    if !regions.iter().all(|region| backlog.has_delivered(&backlog, *region))
+                        || !backlog.is_confirmed(&self.tables, shared, receiver).await
+                    {
                         return Ok(());
                     }
                 }
@@ -170,31 +175,58 @@ fn outlasts_any_region(catalog: &Catalog, partition: &PartitionDescription) -> b
     zones.iter().all(|lost| 2 * zones.iter().filter(|zone| *zone != lost).count() > zones.len())
 }
 
-/// The end of each change log of a shared table, and how far each replica table is known to have it.
-pub(super) struct Backlog(BTreeMap<(PartitionId, RegionId), (Option<SequenceNumber>, SequenceNumber)>);
+/// The change logs of a shared table, by partition and by the region that receives them.
+pub(super) struct Backlog(BTreeMap<(PartitionId, RegionId), Feed>);
+
+struct Feed {
+    span: KeySpan,
+    /// The last change that the replica table is known to have, or `None` while it gets a copy.
+    received: Option<SequenceNumber>,
+    last_change: SequenceNumber,
+}
 
 impl Backlog {
     pub async fn of(shared: &Node, table: TableId) -> Result<Backlog, Refusal> {
         let mut backlog = BTreeMap::new();
         for answer in broadcast_with_retired(shared, table, &DescribeRegionFeeds).await? {
+            let span = shared.catalog().partition(answer.partition).ok_or(Refusal::DeadlinePassed)?.span;
             for feed in answer.outcome.ok_or(Refusal::NoSuchTable)? {
-                let received = feed.is_backfilled.then_some(feed.cursor);
-                backlog.insert((answer.partition, feed.region), (received, feed.last_change));
+                let (received, last_change) = (feed.is_backfilled.then_some(feed.cursor), feed.last_change);
+                backlog.insert((answer.partition, feed.region), Feed { span, received, last_change });
             }
         }
         Ok(Backlog(backlog))
     }
 
-    fn is_delivered_to(&self, regions: &BTreeSet<RegionId>) -> bool {
-        regions.iter().all(|region| self.has_delivered(self, *region))
+    fn feeds_to(&self, region: RegionId) -> impl Iterator<Item = (&(PartitionId, RegionId), &Feed)> {
+        self.0.iter().filter(move |((_, to), _)| *to == region)
     }
 
     /// Returns whether `region` has every change that existed at the time of `earlier`. A partition that was started
     /// later has only later changes, and one that was deleted since has delivered all of its own.
     pub fn has_delivered(&self, earlier: &Backlog, region: RegionId) -> bool {
-        let mut feeds = self.0.iter().filter(|((_, to), _)| *to == region);
-        feeds.all(|(feed, (received, _))| {
-            *received >= Some(earlier.0.get(feed).map(|(_, last)| *last).unwrap_or_default())
-        })
+        let end = |key| earlier.0.get(key).map(|feed| feed.last_change).unwrap_or_default();
+        self.feeds_to(region).all(|(key, feed)| feed.received >= Some(end(key)))
+    }
+
+    /// Asks a replica table whether it still has these changes, which were all delivered: its region may have been
+    /// rolled back since. Starts a copy for each partition whose changes it lacks.
+    pub async fn is_confirmed(&self, tables: &StrongTables, shared: &Node, (region, group): (RegionId, u128)) -> bool {
+        let mut confirmations = Vec::new();
+        for (&(partition, _), &Feed { span, last_change: up_to, .. }) in self.feeds_to(region) {
+            let continuation = Continuation::After(up_to);
+            let empty =
+                Request::Changes(group, ChangeBatch { span, continuation, up_to, changes: Vec::new(), page: None });
+            confirmations.push(async move {
+                let response = tables.ask(region, empty, REQUEST_TIMEOUT).await;
+                if matches!(response, Ok(Response::Applied(Applied::Gap))) {
+                    tables.metrics.copies.inc();
+                    let (client, deadline) = (shared.partition_client(), shared.deadline(REQUEST_TIMEOUT));
+                    _ = client.ask_partition(partition, RestartCopy { region }, deadline).await;
+                }
+                matches!(response, Ok(Response::Applied(Applied::All)))
+            });
+        }
+        !futures::future::join_all(confirmations).await.contains(&false)
     }
 }

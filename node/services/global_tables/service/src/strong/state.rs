@@ -79,7 +79,7 @@ pub enum Stage {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Removal {
     /// The region whose replica table becomes an ordinary table. The others delete theirs.
-    pub keeper: RegionId,
+    pub remaining: RegionId,
     /// Why the table never became active, if it did not.
     pub failure: Option<String>,
 }
@@ -155,7 +155,7 @@ impl Record {
         for (id, region) in &self.regions {
             let status = match (&self.stage, region.progress) {
                 (_, Progress::Left) => ReplicaStatus::Gone,
-                (Stage::Removing(removal) | Stage::Removed(removal), _) if removal.keeper != *id => {
+                (Stage::Removing(removal) | Stage::Removed(removal), _) if removal.remaining != *id => {
                     ReplicaStatus::Deleting { is_local_request: false }
                 }
                 (_, Progress::Creating | Progress::Ready) if *id != self.home => ReplicaStatus::Creating,
@@ -173,15 +173,15 @@ impl Record {
 
     fn abort(&mut self, reason: String) {
         if self.is_creating() {
-            self.stage = Stage::Removing(Removal { keeper: self.home, failure: Some(reason) });
+            self.stage = Stage::Removing(Removal { remaining: self.home, failure: Some(reason) });
         }
     }
 
-    fn remove(&mut self, keeper: RegionId) -> Result<(), CatalogRefusal> {
+    fn remove(&mut self, remaining: RegionId) -> Result<(), CatalogRefusal> {
         let protected =
-            self.regions.iter().find(|(id, region)| **id != keeper && self.has(**id) && region.is_protected);
+            self.regions.iter().find(|(id, region)| **id != remaining && self.has(**id) && region.is_protected);
         match (&self.stage, protected) {
-            (Stage::Removing(removal) | Stage::Removed(removal), _) if removal.keeper == keeper => {}
+            (Stage::Removing(removal) | Stage::Removed(removal), _) if removal.remaining == remaining => {}
             (Stage::Active(_), Some((_, region))) => {
                 return Err(CatalogRefusal::Invalid(format!(
                     "The replica in region {} cannot be deleted, because it has deletion protection. Disable that \
@@ -189,8 +189,8 @@ impl Record {
                     region.name
                 )));
             }
-            (Stage::Active(_), None) if self.has(keeper) => {
-                self.stage = Stage::Removing(Removal { keeper, failure: None })
+            (Stage::Active(_), None) if self.has(remaining) => {
+                self.stage = Stage::Removing(Removal { remaining, failure: None })
             }
             _ => return Err(CatalogRefusal::ReplicasBusy),
         }
@@ -204,7 +204,7 @@ impl Record {
                 self.stage = Stage::Active(table);
             }
             (RecordChange::Abort(_, reason), _) => self.abort(reason),
-            (RecordChange::Remove(_, keeper), _) => self.remove(keeper)?,
+            (RecordChange::Remove(_, remaining), _) => self.remove(remaining)?,
             (RecordChange::FinishRemoval(_), Stage::Removing(removal)) => self.stage = Stage::Removed(removal),
             (RecordChange::Report { region, progress, is_protected, settings, .. }, _) => {
                 if let Some(region) = self.regions.get_mut(&region).filter(|it| it.progress != Progress::Left) {
@@ -215,8 +215,17 @@ impl Record {
             (RecordChange::Leave(_, region, reason), stage) => {
                 self.abort(reason);
                 self.regions.entry(region).and_modify(|region| region.progress = Progress::Left);
-                if matches!(stage, Stage::Active(_)) && self.replicas().is_empty() {
-                    self.stage = Stage::Removing(Removal { keeper: region, failure: None });
+                let remaining = self.replicas().first().copied();
+                let has_ended = match stage {
+                    Stage::Active(_) => {
+                        remaining.is_none() || self.regions.keys().filter(|id| self.has(**id)).count() == 1
+                    }
+                    // The region that was to keep the table may lack writes, so another one must keep it too.
+                    Stage::Removing(removal) => removal == Removal { remaining: region, failure: None },
+                    _ => false,
+                };
+                if has_ended {
+                    self.stage = Stage::Removing(Removal { remaining: remaining.unwrap_or(region), failure: None });
                 }
             }
             _ => {}

@@ -40,16 +40,16 @@ fn activation_waits_for_the_replica_and_the_witness() {
 fn first_of_activation_and_abort_decides() {
     let (activate, abort) = (|| RecordChange::Activate(1), || RecordChange::Abort(1, "late".to_owned()));
     assert_eq!(after(ready(), [activate(), abort()]).stage, Stage::Active(SHARED));
-    let failed = Removal { keeper: HOME, failure: Some("late".to_owned()) };
+    let failed = Removal { remaining: HOME, failure: Some("late".to_owned()) };
     assert_eq!(after(ready(), [abort(), activate()]).stage, Stage::Removing(failed));
 }
 
 #[test]
 fn only_one_of_two_regions_that_delete_each_other_succeeds() {
-    let remove = |keeper| RecordChange::Remove(1, keeper);
+    let remove = |remaining| RecordChange::Remove(1, remaining);
     let mut record = after(ready(), [RecordChange::Activate(1), remove(REPLICA), remove(REPLICA)]);
     assert_eq!(record.apply(remove(HOME)), Err(CatalogRefusal::ReplicasBusy));
-    assert_eq!(record.stage, Stage::Removing(Removal { keeper: REPLICA, failure: None }));
+    assert_eq!(record.stage, Stage::Removing(Removal { remaining: REPLICA, failure: None }));
 }
 
 #[test]
@@ -64,4 +64,11 @@ fn late_report_does_not_bring_back_a_region_that_has_left() {
     let leave = RecordChange::Leave(1, REPLICA, String::new());
     let record = after(ready(), [RecordChange::Activate(1), leave, report(REPLICA, Progress::Active, false)]);
     assert_eq!((record.replicas(), record.stage), ([HOME].into(), Stage::Active(SHARED)));
+}
+
+#[test]
+fn another_region_keeps_the_table_if_the_one_that_was_to_keep_it_leaves_during_the_removal() {
+    let changes =
+        [RecordChange::Activate(1), RecordChange::Remove(1, REPLICA), RecordChange::Leave(1, REPLICA, String::new())];
+    assert_eq!(after(ready(), changes).stage, Stage::Removing(Removal { remaining: HOME, failure: None }));
 }
