@@ -258,12 +258,12 @@ impl StrongTable {
     /// Does the final reads in every region, and checks that the replica tables converge. With `ends_table`, one region
     /// then deletes the others, and must keep every item.
     async fn check(&self, ends_table: bool) -> Result<(), String> {
-        for region in 0..self.replicas().len() {
+        for (region, cluster) in self.replicas().iter().enumerate() {
             let (session, mut polls) = (self.session(CLIENTS + 1, region), 0..POLLS_MAX / 4);
             while let Err(failure) = self.run.workload.final_reads(&session).await {
                 polls
                     .next()
-                    .ok_or_else(|| format!("no final reads in {}: {failure:?}{}", NAMES[region], self.state()))?;
+                    .ok_or_else(|| format!("no final reads in {}: {failure:?}{}", cluster.site.region, self.state()))?;
                 sleep(POLL_INTERVAL).await;
             }
         }

@@ -42,6 +42,7 @@ pub struct Follower {
 
 /// A change of a [`Follower`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "nearly every change is the large one")]
 pub enum FollowerChange {
     /// Starts or stops following, without any position.
     Follow(Follow),

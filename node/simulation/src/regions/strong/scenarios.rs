@@ -9,6 +9,7 @@ use crate::{
     scenarios::ScenarioResult,
     world::Rng,
 };
+use futures::FutureExt;
 use serde_json::json;
 use stator_assembly::AllSettings;
 use stator_dynamodb_model::api::Operation;
@@ -103,7 +104,7 @@ pub fn random_faults(seed: u64) -> ScenarioResult {
         let work = async {
             let created = table.make_strong().await;
             if created.is_ok() {
-                _ = table.with_clients(async { Ok(sleep(Duration::from_secs(25)).await) }).await;
+                _ = table.with_clients(sleep(Duration::from_secs(25)).map(Ok)).await;
             }
             over.store(true, Ordering::Relaxed);
             created

@@ -127,7 +127,7 @@ impl Cluster {
             let (functions, mut messaging) =
                 (Functions::new(deps, registry), Messaging::new(jobs, &Default::default(), registry));
             let (settings, invoker) = (JobSettings::default(), functions.clone());
-            let destinations = (jobs.node.partition_client(), buckets);
+            let destinations = (jobs.node.partition_client(), buckets as _);
             stator_lambda_service::start_jobs(jobs, &mut messaging, &settings, invoker, destinations, None, registry);
             messaging.start(jobs, registry);
             functions

@@ -18,6 +18,7 @@ use std::{
 
 /// A request to another region. Add new variants at the end, because variants are encoded by position.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "nearly every request is the large one")]
 pub enum Request {
     /// Asks what the receiver has, and whether that includes a table of this name.
     Inspect(String),
