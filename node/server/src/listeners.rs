@@ -17,6 +17,7 @@ use stator_dax_service::{
 use stator_gateway::{
     Gateway, GatewayDeps, Guarded, LiveNodes, Port, Probes, ReadinessCheck, Settings, StaticFiles, Tls,
 };
+use stator_global_tables_service::with_strong_tables;
 use stator_oidc::Verifier;
 use stator_transport::TonicNetwork;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -102,8 +103,7 @@ pub fn serve(
     if let Some(tls) = tls.clone() {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(tls.reload_periodically()));
     }
-    let dax_client =
-        stator_global_tables_service::with_strong_tables(links, cache.partition_client(RequestSource::Dax));
+    let dax_client = with_strong_tables(links, cache.partition_client(RequestSource::Dax));
     let dax_server = DaxServer::new(dynamodb, dax_client, node.accelerators.clone(), ListLimits::default());
     let dax_server = accelerator.map(|port| dax_server.serve(port, tls.clone(), shutdown.clone()));
     let ports = [(Some(listener), Port::Clients(tls)), (plain, Port::Clients(None)), (operators, Port::Operators)];
