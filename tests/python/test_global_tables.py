@@ -44,7 +44,7 @@ def test_replica_updates_are_rejected_without_linked_regions(client, table):
         client.update_table(
             TableName=table, BillingMode="PAY_PER_REQUEST", ReplicaUpdates=[{"Create": {"RegionName": AWAY}}]
         )
-    with refused("ValidationException", f"Region {AWAY} is not supported. The latest version of global tables"):
+    with refused("ValidationException", "Local secondary indexes are not supported for global tables with Multi"):
         client.update_table(
             TableName=table,
             MultiRegionConsistency="STRONG",
