@@ -224,7 +224,7 @@ impl Member {
         self.tables.problems.lock().remove(&self.id);
     }
 
-    /// Joins if necessary, and runs the node. Returns `Ok` only when it is told to stop.
+    /// Joins if necessary, and runs the node. Returns `Ok` only when `stop` is cancelled.
     async fn run_once(&self) -> Result<(), MemberError> {
         let (process, tasks_stop) = (self.tables.node.environment(), CancellationToken::new());
         let tasks = Arc::new(MemberTasks { process: process.tasks.clone(), stop: tasks_stop.clone() });
