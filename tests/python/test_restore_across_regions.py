@@ -3,6 +3,7 @@
 import datetime
 import json
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -257,6 +258,8 @@ def test_damage_that_another_region_finds_fails_its_restore_and_ends_the_sources
     recover(here, table_name)
     wait_until(lambda: list((archive / "manifests" / table_name).glob("*/chain.json")))
     earliest = window(here, table_name)["EarliestRestorableDateTime"]
+    # That time has whole seconds, so it shows only a new chain that starts in a later second.
+    wait_until(lambda: time.time() > earliest.timestamp() + 1)
     max((archive / "data" / table_name).glob("*/*/copy-*"), key=lambda path: path.stat().st_size).unlink()
     start_restore(away.client(), table_name, **latest(source))
     wait_until(lambda: f"cannot restore from region {home.name}: data/{table_name}" in warnings(away.node))
