@@ -12,10 +12,11 @@ use stator_item::RegionId;
 use stator_proto::{join::JoinRequest, link::Batch};
 
 /// Fuzzes messages between nodes: batches of frames, the Raft messages inside them, join requests, updates of the
-/// catalog, and pages of IAM changes.
+/// catalog, pages of IAM changes, and messages between regions.
 pub fn frame(input: &[u8]) {
     catalog_update(input);
     iam_page(input);
+    region_message(input);
     stator_consensus::fuzz::read_message(input);
     if let Ok(batch) = Batch::decode(input) {
         assert_eq!(
@@ -49,6 +50,15 @@ fn iam_page(input: &[u8]) {
         _ = step_at(&mut catalog, ReplicationChange { writer: 1, operation }, 1_000);
     }
     std::hint::black_box((replication::warnings(&catalog), replication::differences(&catalog)));
+}
+
+fn region_message(input: &[u8]) {
+    if let Ok(message) = decode::<stator_global_tables_service::Message>(input) {
+        assert_eq!(decode(&encode(&message, 0)).as_ref(), Ok(&message));
+    }
+    if let Ok(answer) = decode::<stator_global_tables_service::Answer>(input) {
+        assert_eq!(decode(&encode(&answer, 0)).as_ref(), Ok(&answer));
+    }
 }
 
 fn catalog_update(input: &[u8]) {
