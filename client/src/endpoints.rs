@@ -31,6 +31,8 @@ pub struct Endpoints(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     seeds: Vec<Address>,
+    /// Whether a refresh adds and removes nodes, or only finds out which are alive.
+    discovers: bool,
     /// Never empty. At least one node is always marked as alive.
     nodes: Mutex<Vec<Node>>,
     turn: AtomicUsize,
@@ -46,20 +48,31 @@ impl Endpoints {
     /// Fetches the node list from the seed nodes, then refreshes it every `refresh_interval` in a task on the caller's
     /// runtime.
     pub async fn discover(seeds: Vec<Address>, refresh_interval: Duration) -> Result<Endpoints, Error> {
-        let endpoints = Endpoints::fixed(seeds)?;
+        let endpoints = Endpoints::new(seeds, true)?;
         endpoints.0.refresh().await?;
-        let (weak, interval) = (Arc::downgrade(&endpoints.0), refresh_interval.max(REFRESH_INTERVAL_MIN));
-        tokio::spawn(refresh_periodically(weak, interval));
+        tokio::spawn(refresh_periodically(Arc::downgrade(&endpoints.0), refresh_interval));
+        Ok(endpoints)
+    }
+
+    /// Uses exactly the given nodes, and checks every `refresh_interval` which of them respond, in a task on the
+    /// caller's runtime. So a node that has failed is used again once it is back.
+    pub fn with_health_checks(seeds: Vec<Address>, refresh_interval: Duration) -> Result<Endpoints, Error> {
+        let endpoints = Endpoints::fixed(seeds)?;
+        tokio::spawn(refresh_periodically(Arc::downgrade(&endpoints.0), refresh_interval));
         Ok(endpoints)
     }
 
     /// Uses exactly the given nodes, without discovery. Each is considered alive until it is reported as failed.
     pub fn fixed(seeds: Vec<Address>) -> Result<Endpoints, Error> {
+        Endpoints::new(seeds, false)
+    }
+
+    fn new(seeds: Vec<Address>, discovers: bool) -> Result<Endpoints, Error> {
         if seeds.is_empty() || seeds.len() > NODES_MAX {
             return Err(Error::Arguments(format!("expected 1 to {NODES_MAX} addresses, got {}", seeds.len())));
         }
         let nodes = seeds.iter().cloned().map(|address| Node { address, is_alive: true }).collect();
-        Ok(Endpoints(Arc::new(Shared { seeds, nodes: Mutex::new(nodes), turn: AtomicUsize::new(0) })))
+        Ok(Endpoints(Arc::new(Shared { seeds, discovers, nodes: Mutex::new(nodes), turn: AtomicUsize::new(0) })))
     }
 
     /// Returns the next live node in round-robin order.
@@ -98,7 +111,7 @@ impl Endpoints {
 
 async fn refresh_periodically(shared: Weak<Shared>, interval: Duration) {
     loop {
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep(interval.max(REFRESH_INTERVAL_MIN)).await;
         let Some(shared) = shared.upgrade() else { return };
         if let Err(error) = shared.refresh().await {
             tracing::debug!(%error, "no node responded to discovery; keeping the previous node list");
@@ -123,7 +136,7 @@ impl Shared {
         let (mut answers, mut last_error) = (BTreeMap::new(), None);
         while let Some(finished) = requests.join_next().await {
             match finished {
-                Ok((Ok(answer), address)) => drop(answers.insert(address, answer)),
+                Ok((Ok(answer), address)) => drop(answers.insert(address, answer.filter(|_| self.discovers))),
                 Ok((Err(error), _)) => last_error = Some(error),
                 Err(_) => {}
             }

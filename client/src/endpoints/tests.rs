@@ -51,6 +51,17 @@ async fn all_nodes_are_discovered_from_any_seed_and_used_round_robin() {
 }
 
 #[tokio::test]
+async fn health_checks_bring_back_a_failed_node_and_add_no_other() {
+    let (servers, _) = cluster(3).await;
+    let seeds = vec![servers[0].address.clone(), servers[1].address.clone()];
+    let endpoints = Endpoints::with_health_checks(seeds.clone(), NEVER).expect("two");
+    endpoints.report_failure(&seeds[0]);
+    assert_eq!(one_round(&endpoints), seeds[1..]);
+    endpoints.0.refresh().await.expect("the nodes are running");
+    assert_eq!(one_round(&endpoints), sorted(seeds));
+}
+
+#[tokio::test]
 async fn server_without_discovery_is_used_at_the_given_address() {
     let (servers, nodes) = cluster(1).await;
     nodes.lock().clear();
