@@ -21,10 +21,13 @@ use std::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
+    runtime::{Builder, Runtime},
     sync::watch,
-    task::JoinHandle,
+    task::JoinSet,
     time::Instant,
 };
+
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The source or destination of proxied traffic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -89,12 +92,15 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub struct Proxy {
     pub address: SocketAddr,
-    task: JoinHandle<()>,
+    /// Has a thread of its own, so that the caller's busy tasks add no delay to the traffic. `None` only during drop.
+    runtime: Option<Runtime>,
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.task.abort();
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 
@@ -120,12 +126,21 @@ impl Links {
     /// Starts a proxy that forwards connections to `target`, the address of node `to`. The proxy accepts connections as
     /// soon as this returns.
     pub async fn listen(&self, callers: Callers, to: usize, target: String) -> io::Result<Proxy> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let listener = TcpListener::bind("127.0.0.1:0").await?.into_std()?;
         let address = listener.local_addr()?;
-        let shared = self.0.clone();
-        let task = tokio::spawn(async move {
-            let mut connections = tokio::task::JoinSet::new();
-            while let Ok((stream, from)) = listener.accept().await {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_io().enable_time().build()?;
+        let (shared, handle) = (self.0.clone(), runtime.handle().clone());
+        let proxy = Proxy { address, runtime: Some(runtime) };
+        let _context = handle.enter();
+        let listener = TcpListener::from_std(listener)?;
+        handle.spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                // An error, such as a lack of file descriptors, must not disconnect the node for good.
+                let Ok((stream, from)) = listener.accept().await else {
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                    continue;
+                };
                 let (shared, target) = (shared.clone(), target.clone());
                 connections.spawn(async move {
                     let from = match callers {
@@ -141,7 +156,7 @@ impl Links {
                 while connections.try_join_next().is_some() {}
             }
         });
-        Ok(Proxy { address, task })
+        Ok(proxy)
     }
 
     /// Sets or clears a node's process ID, which is used to identify the node's outgoing connections.

@@ -65,6 +65,18 @@ async fn proxy_buffers_bytes_while_either_direction_is_blocked_and_then_delivers
 }
 
 #[tokio::test]
+async fn proxy_forwards_while_the_runtime_of_its_caller_is_blocked() {
+    use std::io::{Read, Write};
+    let target = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback");
+    let address = target.local_addr().expect("bound").to_string();
+    let proxy = Links::new(1).listen(Callers::Clients, 0, address).await.expect("loopback");
+    std::thread::spawn(move || target.accept().and_then(|(mut stream, _)| stream.write_all(b"x")));
+    let mut stream = std::net::TcpStream::connect(proxy.address).expect("the proxy listens");
+    stream.set_read_timeout(Some(WAIT)).expect("the timeout is not zero");
+    stream.read_exact(&mut [0]).expect("the byte arrives without an await");
+}
+
+#[tokio::test]
 async fn proxy_applies_the_rules_for_external_traffic_to_a_connection_from_an_unknown_process() {
     let links = Links::new(1);
     let proxy = links.listen(Callers::Nodes, 0, echo().await).await.expect("loopback");
