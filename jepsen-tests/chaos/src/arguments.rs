@@ -93,8 +93,8 @@ pub struct RunArgs {
     /// How the nodes are connected to each other
     #[arg(long, value_enum, default_value_t = NetworkChoice::Auto)]
     pub network: NetworkChoice,
-    /// The binary under test [default: `stator` next to this program]
-    #[arg(long, env = "STATOR_BINARY", value_name = "FILE")]
+    /// The binary under test [default: $STATOR_BINARY, or `stator` next to this program]
+    #[arg(long, value_name = "FILE")]
     pub stator: Option<PathBuf>,
     /// Keep the nodes' directories and logs, and the tables in another database
     #[arg(long)]

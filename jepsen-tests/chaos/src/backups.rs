@@ -6,8 +6,8 @@ use crate::{
 };
 use aws_sdk_dynamodb::error::ProvideErrorMetadata;
 use stator_workloads::{
-    Outcome,
-    backup_wire::{BackupCall, refusal},
+    Answer, Failure, Outcome,
+    backup_wire::{BackupAnswer, BackupCall, refusal},
 };
 
 impl SdkClient {
@@ -22,5 +22,19 @@ impl SdkClient {
             let reply = interceptor.reply().ok_or("the reply is not JSON")?;
             call.answer(&reply).ok_or_else(|| format!("{call:?}: {reply}"))
         })
+    }
+
+    /// Deletes the table's backups. Also disables point-in-time recovery, or deleting the table would make another.
+    pub(crate) async fn delete_backups(&self, table: &str) -> Result<(), Failure> {
+        self.backup_operation(table, &BackupCall::Recovery { enabled: false }).await?;
+        let listed = self.backup_operation(table, &BackupCall::List).await?;
+        let Answer::Backups(BackupAnswer::Backups(backups)) = listed else { return Ok(()) };
+        for (arn, _) in backups {
+            let answer = self.backup_operation(table, &BackupCall::Delete { arn: arn.clone() }).await?;
+            if answer == Answer::Backups(BackupAnswer::InUse) {
+                return Err(Failure::Definite(format!("{arn} is in use")));
+            }
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ use crate::{
     error::Error,
     request_override::RequestOverride,
     sdk::{SdkClient, to_outcome},
+    triggers::FUNCTIONS,
 };
 use aws_sdk_dynamodb::error::ProvideErrorMetadata;
 use serde_json::{Value, json};
@@ -60,7 +61,7 @@ impl SdkClient {
     async fn has_operation(&self, operation: &str) -> bool {
         let service = match operation {
             CACHE => return false,
-            LAMBDA => return self.lambda("GET", "/2015-03-31/functions", &Value::Null).await.is_ok(),
+            LAMBDA => return self.lambda("GET", FUNCTIONS, &Value::Null).await.is_ok(),
             _ if STREAMS.contains(&operation) => "DynamoDBStreams",
             _ => "DynamoDB",
         };

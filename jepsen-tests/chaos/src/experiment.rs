@@ -9,6 +9,7 @@ mod plots;
 mod run;
 mod schedule;
 mod topology;
+mod warnings;
 
 use crate::{
     arguments::RunArgs,
@@ -20,12 +21,17 @@ use crate::{
     verdict::{Verdict, checks},
 };
 use measure::Measured;
+use rustix::process::{Resource, getrlimit};
 use stator_experiment::{Experiment, FaultKind, Invalid, Settings};
 use std::{
     fs,
     path::{Path, PathBuf},
     process::{ExitCode, Stdio},
 };
+
+/// A client can have idle connections to several nodes, and a node gives only about a third of its files to clients.
+const FILES_PER_CLIENT: u64 = 3;
+const FILES_WITHOUT_CLIENTS: u64 = 512;
 
 /// Validates the whole file, runs it, and writes the results. The exit code reflects the worst verdict.
 pub fn run(path: &Path, arguments: &RunArgs) -> Result<ExitCode, Error> {
@@ -82,8 +88,17 @@ async fn run_all(
     Ok(())
 }
 
-/// Checks what the file alone cannot show: that this machine can change clocks, and that `program` takes the flags.
+/// Checks what the file alone cannot show: that this machine allows enough connections and can change clocks, and that
+/// `program` takes the flags.
 fn check_machine(settings: &Settings, program: Option<&Path>) -> Result<(), Invalid> {
+    let clients = settings.sites().iter().map(|site| site.clients).sum::<usize>() * settings.workload.names.len();
+    let needed = FILES_WITHOUT_CLIENTS + FILES_PER_CLIENT * clients as u64;
+    if let Some(limit) = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < needed) {
+        let message = format!(
+            "{clients} clients need {needed} open files, but the limit is {limit}; use fewer, or raise `ulimit -Hn`"
+        );
+        return Err(Invalid { path: "workload.clients".to_owned(), message });
+    }
     if let Some(at) = settings.faults.iter().position(|fault| fault.kind == FaultKind::Clock) {
         let path = format!("fault.{}.kind", at + 1);
         ClockControl::library().map_err(|error| Invalid { path, message: error.to_string() })?;

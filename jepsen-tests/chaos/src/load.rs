@@ -11,7 +11,7 @@ use crate::{
     rng::SharedRng,
     setup::number_from_clock,
 };
-use stator_workloads::{Workload, client::Client, history::History, workload::create_tables};
+use stator_workloads::{Workload, client::Client, history::History, restore, workload::create_tables};
 use std::{
     path::Path,
     sync::Arc,
@@ -81,12 +81,12 @@ impl Load {
         Driver::start(&self.instances, pace, clients, &self.context, &self.history)
     }
 
-    /// Waits until the clusters are healthy, stops the clients, makes the final reads and checks, and completes
-    /// `record` with the results. The caller must have healed the network.
-    pub async fn finish(&self, clusters: &mut [Cluster], driver: Driver, mut record: RunRecord) -> RunRecord {
+    /// Waits until the clusters are healthy, stops the clients, and makes the final reads. The caller must have healed
+    /// the network.
+    pub async fn finish(&self, clusters: &mut [Cluster], driver: Driver, record: &mut RunRecord) {
         record.duration_us = u64::try_from(self.context.started.elapsed().as_micros()).unwrap_or(u64::MAX);
         record.cluster = describe(clusters);
-        let mut results = record.final_checks.take().unwrap_or_default();
+        let results = record.final_checks.get_or_insert_default();
         for cluster in clusters.iter_mut().filter(|cluster| !cluster.is_destroyed()) {
             if let Err(error) = final_checks::heal_nodes(cluster).await {
                 results.not_healthy = Some(cluster.with_region(error.to_string()));
@@ -99,6 +99,11 @@ impl Load {
         }
         driver.finish().await;
         results.not_read = self.final_reads().await;
+    }
+
+    /// Stops and inspects the nodes, checks the history, and completes `record`. Call it after [`Load::finish`].
+    pub async fn check(&self, clusters: &mut [Cluster], mut record: RunRecord) -> RunRecord {
+        let mut results = record.final_checks.take().unwrap_or_default();
         let is_stator = clusters.iter().all(|cluster| cluster.external.is_none());
         if is_stator {
             final_checks::inspect(clusters, &mut results).await;
@@ -135,12 +140,23 @@ impl Load {
         (!missing.is_empty()).then(|| missing.join("; "))
     }
 
-    /// Deletes the tables that this run has created in an external database.
-    pub async fn delete_external_tables(&self) {
-        if !self.prefix.is_empty()
-            && !self.instances.is_empty()
-            && let Err(error) = self.regions.first().delete_tables(&self.prefix).await
-        {
+    /// Deletes what this run has created in an external database.
+    pub async fn delete_external_resources(&self) {
+        if self.prefix.is_empty() || self.instances.is_empty() {
+            return;
+        }
+        let client = self.regions.first();
+        for WorkloadInstance { name, prefix: table, .. } in &self.instances {
+            let (resources, deleted) = match name.as_str() {
+                "trigger" => ("trigger, function and role", client.delete_trigger(table).await),
+                restore::NAME => ("backups", client.delete_backups(table).await),
+                _ => continue,
+            };
+            if let Err(failure) = deleted {
+                eprintln!("warning: delete the {resources} of {table} yourself: {failure:?}");
+            }
+        }
+        if let Err(error) = client.delete_tables(&self.prefix).await {
             eprintln!("warning: delete the tables whose names start with {} yourself: {error}", self.prefix);
         }
     }

@@ -55,10 +55,11 @@ pub fn resources(pid: u32) -> Option<(u64, u64)> {
     Some((kib << 10, files))
 }
 
-/// Returns the path of the `stator` binary: `named` if given, and otherwise the binary next to this program.
+/// Returns the path of the `stator` binary: `named`, `STATOR_BINARY`, or else the binary next to this program.
 pub fn stator_program(named: Option<&Path>) -> Result<PathBuf, Error> {
-    if let Some(path) = named {
-        return Ok(path.to_owned());
+    // clap does not read the variable, because it would then conflict with `--endpoint`.
+    if let Some(path) = named.map(PathBuf::from).or_else(|| std::env::var_os("STATOR_BINARY").map(PathBuf::from)) {
+        return Ok(path);
     }
     let this = std::env::current_exe().map_err(Error::io("find this program"))?;
     let mut candidates = this.ancestors().skip(1).take(2).map(|directory| directory.join("stator"));

@@ -137,6 +137,10 @@ pub async fn client_of(cluster: &Cluster, indexes: &[usize], discovers: bool) ->
     let failed = |error: stator_client::Error| Error::Cluster(error.to_string());
     let seeds = indexes.iter().map(|index| Address::parse(&cluster.nodes[*index].client_address));
     let seeds = seeds.collect::<Result<Vec<_>, _>>().map_err(failed)?;
-    let found = if discovers { Endpoints::discover(seeds, REFRESH_INTERVAL).await } else { Endpoints::fixed(seeds) };
+    let found = match (discovers, seeds.len()) {
+        (true, _) => Endpoints::discover(seeds, REFRESH_INTERVAL).await,
+        (false, 1) => Endpoints::fixed(seeds),
+        (false, _) => Endpoints::with_health_checks(seeds, REFRESH_INTERVAL),
+    };
     Ok(Arc::new(SdkClient::new(found.map_err(failed)?, &cluster.key, region_of(cluster))))
 }

@@ -1,7 +1,7 @@
 //! Renders a run as a self-contained HTML page, without scripts, external fonts or external images. Porcupine's
 //! pictures need scripts, so they are separate files.
 
-mod chart;
+pub(crate) mod chart;
 pub(crate) mod history;
 
 use crate::{

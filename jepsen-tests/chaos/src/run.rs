@@ -212,7 +212,7 @@ async fn execute(arguments: &RunArgs, config: &RunConfig, stop: Stop) -> Result<
     };
     let result = result.await;
     if !arguments.keep {
-        load.delete_external_tables().await;
+        load.delete_external_resources().await;
     }
     result
 }
@@ -271,7 +271,8 @@ async fn inject_faults(
     record.ending = if *stop.borrow() { Ending::Interrupted } else { Ending::AsPlanned };
     record.observations = observer.map(|observer| observer.end()).unwrap_or_default();
     clusters.iter_mut().try_for_each(Cluster::heal_network)?;
-    Ok(load.finish(clusters, driver, record).await)
+    load.finish(clusters, driver, &mut record).await;
+    Ok(load.check(clusters, record).await)
 }
 
 /// Returns the command line that repeats this run.

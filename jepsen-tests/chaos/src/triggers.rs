@@ -6,6 +6,7 @@ use crate::{
     sdk::{SdkClient, to_outcome},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
 use stator_workloads::client::{
     Answer, Consistency, Delivery, Failure, MappingOptions, Operation, Outcome, PageSource, Shape, TableStatus, Value,
@@ -17,6 +18,7 @@ use std::{
 use zip::{ZipWriter, write::SimpleFileOptions};
 
 const FUNCTION: &str = include_str!("triggers/function.py");
+pub(crate) const FUNCTIONS: &str = "/2015-03-31/functions";
 const MAPPINGS: &str = "/2015-03-31/event-source-mappings";
 const TRUST_POLICY: &str = r#"{"Version": "2012-10-17", "Statement":
     {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}}"#;
@@ -26,13 +28,8 @@ const ROLE_POLICY: &str = r#"{"Version": "2012-10-17", "Statement":
 impl SdkClient {
     /// Creates the table's event source mapping, or updates the existing one.
     pub(crate) async fn put_mapping(&self, table: &str, shape: MappingOptions) -> Outcome {
-        let function = format!("{table}-function");
-        let known = self.lambda("GET", &format!("{MAPPINGS}/?FunctionName={function}"), &Json::Null).await;
-        let known = match known {
-            Ok(reply) => reply["EventSourceMappings"][0]["UUID"].as_str().map(str::to_owned),
-            Err(failure) if has_code(&failure, "ResourceNotFoundException") => None,
-            Err(failure) => return Err(failure),
-        };
+        let function = function_name(table);
+        let known = self.mapping_id(&function).await?;
         let mut settings = json!({
             "BatchSize": shape.batch_size, "ParallelizationFactor": shape.parallelization,
             "BisectBatchOnFunctionError": shape.bisects, "Enabled": shape.enabled,
@@ -61,21 +58,46 @@ impl SdkClient {
         }
     }
 
+    async fn mapping_id(&self, function: &str) -> Result<Option<String>, Failure> {
+        match self.lambda("GET", &format!("{MAPPINGS}/?FunctionName={function}"), &Json::Null).await {
+            Ok(reply) => Ok(reply["EventSourceMappings"][0]["UUID"].as_str().map(str::to_owned)),
+            Err(failure) if has_code(&failure, "ResourceNotFoundException") => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Deletes the table's event source mapping, its function and the function's role, as far as they exist.
+    pub(crate) async fn delete_trigger(&self, table: &str) -> Result<(), Failure> {
+        let function = function_name(table);
+        let mapping = self.mapping_id(&function).await?.map(|id| format!("{MAPPINGS}/{id}"));
+        for path in mapping.into_iter().chain([format!("{FUNCTIONS}/{function}")]) {
+            match self.lambda("DELETE", &path, &Json::Null).await {
+                Err(failure) if !has_code(&failure, "ResourceNotFoundException") => return Err(failure),
+                _ => {}
+            }
+        }
+        self.change_role("DeleteRolePolicy", &function, "&PolicyName=data", "NoSuchEntity").await?;
+        self.change_role("DeleteRole", &function, "", "NoSuchEntity").await
+    }
+
     /// Creates the function and its table if they do not exist, and returns the ARN of the source table's stream.
     async fn prepare(&self, table: &str, function: &str) -> Result<Option<String>, Failure> {
         match self.create_table(deliveries_table(table), Shape::Hash).await? {
             Answer::Table(TableStatus::Active) | Answer::TableInUse => {}
             other => return Err(Failure::Definite(format!("the function's table is not active yet: {other:?}"))),
         }
-        self.change_role("CreateRole", "AssumeRolePolicyDocument", TRUST_POLICY).await?;
-        self.change_role("PutRolePolicy", "PolicyName=data&PolicyDocument", ROLE_POLICY).await?;
+        let [trust, policy] = [TRUST_POLICY, ROLE_POLICY].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        let exists = "EntityAlreadyExists";
+        self.change_role("CreateRole", function, &format!("&AssumeRolePolicyDocument={trust}"), exists).await?;
+        self.change_role("PutRolePolicy", function, &format!("&PolicyName=data&PolicyDocument={policy}"), exists)
+            .await?;
         let code = zipped().map_err(|error| Failure::InvalidResponse(error.to_string()))?;
         let request = json!({
             "FunctionName": function, "Runtime": runtime()?, "Handler": "app.handle", "Timeout": 20,
-            "Role": "arn:aws:iam::000000000000:role/any", "Code": {"ZipFile": STANDARD.encode(code)},
+            "Role": format!("arn:aws:iam::000000000000:role/{function}"), "Code": {"ZipFile": STANDARD.encode(code)},
             "Environment": {"Variables": {"SEEN": deliveries_table(table)}},
         });
-        match self.lambda("POST", "/2015-03-31/functions", &request).await {
+        match self.lambda("POST", FUNCTIONS, &request).await {
             Err(failure) if !has_code(&failure, "ResourceConflictException") => return Err(failure),
             _ => {}
         }
@@ -85,19 +107,16 @@ impl SdkClient {
         }
     }
 
-    /// Sends an IAM request for the function's role. `parameters` ends with the name of the one that holds `policy`.
-    async fn change_role(&self, action: &str, parameters: &str, policy: &str) -> Result<(), Failure> {
-        let policy: String =
-            policy.bytes().flat_map(|byte| format!("%{byte:02X}").into_bytes()).map(char::from).collect();
-        let interceptor =
-            RequestOverride::with_iam_form(&format!("Action={action}&RoleName=any&{parameters}={policy}"));
+    /// Sends an IAM request for a role. The error `done_code` means that the change had been made before.
+    async fn change_role(&self, action: &str, role: &str, parameters: &str, done_code: &str) -> Result<(), Failure> {
+        let interceptor = RequestOverride::with_iam_form(&format!("Action={action}&RoleName={role}{parameters}"));
         // Only the captured reply counts, because the SDK cannot parse IAM's XML.
         let _ = self.client.list_tables().customize().interceptor(interceptor.clone()).send().await;
         let reply = interceptor.reply_text();
-        if reply.contains(&format!("<{action}Response")) || reply.contains("EntityAlreadyExists") {
+        if reply.contains(&format!("<{action}Response")) || reply.contains(done_code) {
             return Ok(());
         }
-        Err(Failure::Definite(format!("the function's role is not ready yet: {action} returned {reply:?}")))
+        Err(Failure::Definite(format!("{action} for the function's role returned {reply:?}")))
     }
 
     /// Returns the stream records that the trigger's function has received, in order of delivery for each item.
@@ -129,7 +148,8 @@ impl SdkClient {
         let mut reply = Json::Null;
         let outcome =
             to_outcome(self.client.list_tables().customize().interceptor(interceptor.clone()).send().await, |_| {
-                reply = interceptor.reply().ok_or("the reply is not JSON")?;
+                let empty = (method == "DELETE").then_some(Json::Null);
+                reply = interceptor.reply().or(empty).ok_or("the reply is not JSON")?;
                 Ok(Answer::Mapped)
             });
         match outcome {
@@ -144,6 +164,11 @@ impl SdkClient {
 
 fn has_code(failure: &Failure, code: &str) -> bool {
     matches!(failure, Failure::InvalidResponse(message) if message.starts_with(code))
+}
+
+/// Returns the name of the table's function, which is also that of the function's role.
+fn function_name(table: &str) -> String {
+    format!("{table}-function")
 }
 
 fn deliveries_table(table: &str) -> String {

@@ -99,6 +99,9 @@ fn malformed_file_is_refused_with_the_place_of_the_mistake() {
     ];
     cases.into_iter().for_each(|(rest, words)| assert_refused(rest, words));
     assert_refused(&format!("{THREE_REGIONS}[workload]\nnames = [^'bank']"), "several regions can run only");
+    assert_refused(&format!("{THREE_REGIONS}^[[network.link]]\nbetween = ['a', 'b']"), "needs round_trip or bandwidth");
+    let witness = "[table]\nconsistency = 'strong-with-witness'\n[workload]\nclients_in.c = ^5";
+    assert_refused(&format!("{THREE_REGIONS}{witness}"), "a witness has no clients");
 }
 
 #[test]

@@ -118,6 +118,7 @@ fn network(settings: &Settings, sites: &[String]) -> Result<(), Invalid> {
         let mut earlier = network.links[..at].iter();
         let is_new = !earlier.any(|other| other.between.iter().all(|name| link.between.contains(name)));
         require(is_new, &between, "an earlier link has the same ends")?;
+        require(link.round_trip.is_some() || link.bandwidth.is_some(), &path, "needs round_trip or bandwidth")?;
         round_trip(link.round_trip.map(|time| time.0), &path)?;
     }
     Ok(())
@@ -160,6 +161,7 @@ fn workload(settings: &Settings, sites: &[String]) -> Result<(), Invalid> {
         let path = format!("workload.clients_in.{site}");
         one_of(site, sites, &path)?;
         within(*clients, 0..=CLIENTS_MAX, &path)?;
+        require(*clients == 0 || settings.witness() != Some(site.as_str()), &path, "a witness has no clients")?;
     }
     require(settings.sites().iter().any(|site| site.clients > 0), "workload.clients", "no replica has a client")?;
     let mix = workload.key_value;

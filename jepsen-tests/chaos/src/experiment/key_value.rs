@@ -1,7 +1,7 @@
 //! The `key-value` workload: puts and gets in a chosen mix. Each put has a value of its own, so a read shows which put
 //! it has seen. That yields the staleness of each read, and the writes that are missing at the end.
 
-use stator_experiment::{Consistency as TableConsistency, FaultKind, KEY_VALUE, Mix, Settings};
+use stator_experiment::{Consistency as TableConsistency, KEY_VALUE, Mix, Settings, Site};
 use stator_workloads::{
     Answer, BoxFuture, CheckResult, Consistency, Event, Failure, Item, Operation, Padding, PageSource, Session, Shape,
     Value, Workload,
@@ -27,8 +27,8 @@ pub struct KeyValue {
     replicas: Vec<String>,
     /// Whether each item must be linearizable.
     is_linearizable: bool,
-    /// Whether a region is destroyed before it has necessarily sent its writes.
-    may_lose_writes: bool,
+    /// For each client, whether its region is destroyed before it has necessarily sent the client's writes.
+    may_lose_writes: Vec<bool>,
     next_value: AtomicI64,
     final_contents: OnceLock<Vec<Contents>>,
 }
@@ -85,19 +85,26 @@ impl KeyValue {
         let is_global = settings.cluster.regions.len() > 1;
         let arn = |region: &String| format!("arn:aws:dynamodb:{region}:000000000000:table/{table}");
         let is_linearizable = !is_global || settings.table.consistency != TableConsistency::Eventual;
+        let survivors = settings.surviving_regions();
+        let may_lose_writes = |site: Site| vec![!is_linearizable && !survivors.contains(&site.name); site.clients];
         KeyValue {
-            replicas: if is_global {
-                settings.surviving_regions().iter().map(arn).collect()
-            } else {
-                vec![table.clone()]
-            },
+            replicas: if is_global { survivors.iter().map(arn).collect() } else { vec![table.clone()] },
             table,
             mix: settings.workload.key_value,
             is_linearizable,
-            may_lose_writes: !is_linearizable && settings.faults.iter().any(|fault| fault.kind == FaultKind::Destroy),
+            may_lose_writes: settings.sites().into_iter().flat_map(may_lose_writes).collect(),
             next_value: AtomicI64::new(1),
             final_contents: OnceLock::new(),
         }
+    }
+
+    /// Returns a shared key. Without updates nobody would write those, so the latest inserts take their place.
+    fn key(&self, number: u64) -> String {
+        if self.mix.updates > 0 {
+            return format!("key {number}");
+        }
+        let inserted = (self.next_value.load(Ordering::Relaxed) - 1).max(1);
+        format!("{INSERT}{}", inserted - number.cast_signed() % inserted)
     }
 
     fn put(&self, key: String, value: i64) -> Operation {
@@ -176,11 +183,13 @@ impl Workload for KeyValue {
         Box::pin(async move {
             let Mix { updates, inserts, eventual_reads, strong_reads, keys, .. } = self.mix;
             let [updates, inserts, eventual, strong] = [updates, inserts, eventual_reads, strong_reads].map(u64::from);
-            let (key, value) =
-                (format!("key {}", session.below(keys)), self.next_value.fetch_add(1, Ordering::Relaxed));
+            let (key, next_value) = (self.key(session.below(keys)), || self.next_value.fetch_add(1, Ordering::Relaxed));
             let operation = match session.below(updates + inserts + eventual + strong) {
-                choice if choice < updates => self.put(key, value),
-                choice if choice < updates + inserts => self.put(format!("{INSERT}{value}"), value),
+                choice if choice < updates => self.put(key, next_value()),
+                choice if choice < updates + inserts => {
+                    let value = next_value();
+                    self.put(format!("{INSERT}{value}"), value)
+                }
                 choice if choice < updates + inserts + eventual => self.get(key, Consistency::Eventual),
                 _ => self.get(key, Consistency::Strong),
             };
@@ -200,7 +209,7 @@ impl Workload for KeyValue {
                 let entries = items.iter().map(key_and_value);
                 regions.push(entries.map(|(key, value)| (key.to_owned(), value.unwrap_or_default())).collect());
             }
-            if !self.may_lose_writes && regions.windows(2).any(|pair| pair[0] != pair[1]) {
+            if !self.may_lose_writes.contains(&true) && regions.windows(2).any(|pair| pair[0] != pair[1]) {
                 return Err(Failure::Unknown("the regions have not converged".to_owned()));
             }
             self.final_contents.get_or_init(|| regions);
@@ -216,11 +225,12 @@ impl Workload for KeyValue {
         let is_strong =
             |at: &usize| matches!(history[*at].operation, Operation::Get { consistency: Consistency::Strong, .. });
         let stale = staleness_us.into_iter().filter(|(_, age_us)| *age_us > 0).map(|(at, _)| at).filter(is_strong);
-        let Lost { inserts, updates } = lost.unwrap_or_default();
+        let Lost { mut inserts, updates } = lost.unwrap_or_default();
+        inserts.retain(|at| !self.may_lose_writes[history[*at].client as usize % self.may_lose_writes.len()]);
         let properties = [
             ("a read returns a value that was written", true, invented),
             ("a strongly consistent read sees every acknowledged write", self.is_linearizable, stale.collect()),
-            ("an acknowledged insert is not lost", !self.may_lose_writes, inserts),
+            ("an acknowledged insert is not lost", true, inserts),
             ("an acknowledged update is not lost", self.is_linearizable, updates),
         ];
         for (property, is_guaranteed, mut events) in properties {
@@ -279,6 +289,14 @@ mod tests {
     }
 
     #[test]
+    fn reads_get_the_latest_inserts_if_there_are_no_updates() {
+        let only_inserts = workload("workload.key_value.updates = 0", &[]);
+        assert_eq!(only_inserts.key(7), "insert 1");
+        only_inserts.next_value.store(11, Ordering::Relaxed);
+        assert_eq!([0, 9, 12].map(|number| only_inserts.key(number)), ["insert 10", "insert 1", "insert 8"]);
+    }
+
+    #[test]
     fn write_is_lost_only_if_no_remaining_region_has_it() {
         let history = [put(0, 9, "k", 1), put(10, 19, "k", 2), put(0, 9, "insert 3", 3), put(0, 9, "insert 4", 4)];
         let lost = workload("", &[&[("k", 1)], &[("k", 1), ("insert 3", 3)]]).analyze(&history).lost;
@@ -294,6 +312,7 @@ mod tests {
         assert_eq!(count(""), 3);
         assert_eq!(count(regions), 1);
         assert_eq!(count(&format!("{regions}{loss}")), 0);
+        assert_eq!(count(&format!("{regions}{}", loss.replace("'a'", "'b'"))), 1, "the client's region has survived");
         assert_eq!(count(&format!("{regions}table.consistency = 'strong'\n{loss}")), 3);
     }
 }

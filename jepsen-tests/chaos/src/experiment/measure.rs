@@ -1,6 +1,6 @@
 //! Turns the history of a run into the numbers that the report compares.
 
-use super::{key_value::Analysis, metrics::Conflicts};
+use super::{key_value::Analysis, metrics::Conflicts, warnings::warnings};
 use crate::{
     load::FINAL_READER,
     record::RunRecord,
@@ -8,7 +8,7 @@ use crate::{
     verdict::{Verdict, checks, worst},
 };
 use stator_experiment::Run;
-use stator_workloads::{Consistency, Event, Operation};
+use stator_workloads::{Answer, Consistency, Event, Operation};
 use std::time::Duration;
 
 const SECOND_US: u64 = 1_000_000;
@@ -29,6 +29,8 @@ pub struct Observed {
     pub conflicts: Conflicts,
     /// The CPU time of this process during the measurement.
     pub cpu_seconds: f64,
+    /// How long a client that was ready to run waited for a thread, on average.
+    pub scheduling_delay: Duration,
     pub analysis: Option<Analysis>,
 }
 
@@ -65,21 +67,22 @@ impl Kind {
     }
 }
 
-/// A request that started during the measurement.
+/// A request that was under way during the measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
     pub site: usize,
     pub kind: Kind,
     /// Counted from the start of the measurement.
-    pub started_us: u64,
+    pub ended_us: u64,
     pub latency_us: u64,
     pub has_succeeded: bool,
     pub staleness_us: Option<u64>,
 }
 
 impl Request {
-    fn ended_us(&self) -> u64 {
-        self.started_us + self.latency_us
+    /// Returns 0 for a request that started during the warm-up.
+    fn started_us(&self) -> u64 {
+        self.ended_us.saturating_sub(self.latency_us)
     }
 }
 
@@ -111,6 +114,17 @@ pub struct Measured {
     pub series: Vec<Series>,
     /// The start and the end of each fault in seconds, and its description.
     pub faults: Vec<(f64, f64, String)>,
+    /// Sentences that say why the numbers may mislead.
+    pub warnings: Vec<String>,
+}
+
+/// Returns whether the database has served the request. It has also if a condition was false.
+pub fn has_succeeded(event: &Event) -> bool {
+    match event.answer() {
+        None | Some(Answer::NoSuchTable | Answer::NoSuchIndex | Answer::Conflict) => false,
+        Some(Answer::Cancelled(codes)) => codes.iter().any(|code| code == "ConditionalCheckFailed"),
+        Some(_) => true,
+    }
 }
 
 pub fn measure(run: &Run, record: &RunRecord, observed: Observed) -> Measured {
@@ -119,9 +133,9 @@ pub fn measure(run: &Run, record: &RunRecord, observed: Observed) -> Measured {
         Some(Request {
             site: observed.sites[event.client as usize % observed.sites.len()],
             kind: Kind::of(&event.operation).filter(|_| event.client != FINAL_READER)?,
-            started_us: event.started_us.checked_sub(from_us).filter(|started_us| *started_us < duration_us)?,
+            ended_us: event.ended_us?.checked_sub(from_us).filter(|_| event.started_us < from_us + duration_us)?,
             latency_us: event.ended_us?.saturating_sub(event.started_us),
-            has_succeeded: event.answer().is_some(),
+            has_succeeded: has_succeeded(event),
             staleness_us: observed.analysis.as_ref().and_then(|analysis| analysis.staleness_us.get(&at).copied()),
         })
     };
@@ -137,6 +151,7 @@ pub fn measure(run: &Run, record: &RunRecord, observed: Observed) -> Measured {
     summary.add(LOST_INSERTS, lost.filter(|_| mix.inserts > 0).map(|lost| lost.inserts.len() as f64));
     summary.add(LOST_UPDATES, lost.filter(|_| mix.updates > 0).map(|lost| lost.updates.len() as f64));
     summary.add("CPU of the clients and links (% of a core)", Some(1e8 * observed.cpu_seconds / duration_us as f64));
+    summary.add("Scheduling delay of the clients (ms)", Some(observed.scheduling_delay.as_secs_f64() * 1e3));
     let rows = summary.rows;
     let seconds = |at_us: u64| at_us.saturating_sub(from_us).min(duration_us) as f64 / 1e6;
     let faults = record.faults.iter();
@@ -145,6 +160,7 @@ pub fn measure(run: &Run, record: &RunRecord, observed: Observed) -> Measured {
         verdict: worst(&checks(record)),
         series: series(&requests, &observed.conflicts, duration_us.div_ceil(SECOND_US) as usize),
         faults: faults.map(|one| (seconds(one.started_us), seconds(one.healed_us), one.description.clone())).collect(),
+        warnings: warnings(&run.settings, record, &requests, observed.duration, observed.scheduling_delay),
         sites,
         requests,
         rows,
@@ -182,9 +198,10 @@ impl Summary<'_> {
     fn latency(&mut self, round_trip: Duration) {
         for kind in Kind::ALL {
             let (name, seconds) = (kind.name(), self.duration_us as f64 / 1e6);
-            let successes = self.requests.iter().filter(|request| request.kind == kind && request.has_succeeded);
-            let count = successes.count();
-            self.add(&format!("{name} per second"), (count > 0).then_some(count as f64 / seconds));
+            let own = self.requests.iter().filter(|request| request.kind == kind);
+            let counts = |request: &Request| request.has_succeeded && request.ended_us < self.duration_us;
+            let successes = own.map(|request| u32::from(counts(request))).reduce(|sum, more| sum + more);
+            self.add(&format!("{name} per second"), successes.map(|count| f64::from(count) / seconds));
             self.add_total_and_sites(&kind.median(), |requests| latency_ms(requests, kind, 50));
             if !round_trip.is_zero() {
                 let in_round_trips =
@@ -230,7 +247,7 @@ fn latency_ms(requests: &[Request], kind: Kind, percentile: usize) -> Option<f64
 fn acknowledgements_us(requests: &[Request], end_us: u64) -> Option<Vec<u64>> {
     let mut writes = requests.iter().filter(|request| request.kind == Kind::Write).peekable();
     writes.peek()?;
-    let successes = writes.filter(|write| write.has_succeeded).map(Request::ended_us);
+    let successes = writes.filter(|write| write.has_succeeded).map(|write| write.ended_us);
     let mut times: Vec<u64> = successes.filter(|time| *time < end_us).collect();
     times.sort_unstable();
     Some(times)
@@ -247,8 +264,8 @@ fn without_service_us(requests: &[Request], end_us: u64) -> Option<u64> {
     let successes = acknowledgements_us(requests, end_us)?;
     let is_unserved = |write: &&Request| !write.has_succeeded || write.latency_us > SERVED_WITHIN_US;
     let interval = |write: &Request| {
-        let next_success = successes.get(successes.partition_point(|time| *time < write.started_us));
-        (write.started_us, write.ended_us().max(next_success.copied().unwrap_or(end_us)).min(end_us))
+        let next_success = successes.get(successes.partition_point(|time| *time < write.started_us()));
+        (write.started_us(), write.ended_us.max(next_success.copied().unwrap_or(end_us)).min(end_us))
     };
     let writes = requests.iter().filter(|request| request.kind == Kind::Write);
     let mut intervals: Vec<(u64, u64)> = writes.filter(is_unserved).map(interval).collect();
@@ -265,7 +282,7 @@ fn without_service_us(requests: &[Request], end_us: u64) -> Option<u64> {
 fn series(requests: &[Request], conflicts: &Conflicts, seconds: usize) -> Vec<Series> {
     let mut by_second: Vec<Vec<Request>> = vec![Vec::new(); seconds];
     for request in requests {
-        if let Some(second) = by_second.get_mut((request.ended_us() / SECOND_US) as usize) {
+        if let Some(second) = by_second.get_mut((request.ended_us / SECOND_US) as usize) {
             second.push(*request);
         }
     }
@@ -294,8 +311,8 @@ mod tests {
     /// Takes the start and the end of each write in tenths of a second, and whether it succeeded. The run has 100.
     fn tenths(measure: fn(&[Request], u64) -> Option<u64>, writes: &[(u64, u64, bool)]) -> Option<u64> {
         let write = |&(from, to, has_succeeded): &(u64, u64, bool)| {
-            let (started_us, latency_us) = (from * 100_000, (to - from) * 100_000);
-            Request { site: 0, kind: Kind::Write, started_us, latency_us, has_succeeded, staleness_us: None }
+            let (ended_us, latency_us) = (to * 100_000, (to - from) * 100_000);
+            Request { site: 0, kind: Kind::Write, ended_us, latency_us, has_succeeded, staleness_us: None }
         };
         measure(&writes.iter().map(write).collect::<Vec<_>>(), 10 * SECOND_US).map(|time_us| time_us / 100_000)
     }
@@ -308,6 +325,41 @@ mod tests {
         assert_eq!(time(&[(10, 40, true), (20, 45, true), (30, 31, true)]), Some(35));
         assert_eq!(time(&[(10, 11, false), (20, 21, false), (30, 32, true)]), Some(22));
         assert_eq!(time(&[(0, 1, true), (90, 91, false), (95, 140, true)]), Some(10));
+    }
+
+    #[test]
+    fn writes_that_fail_or_succeed_after_the_end_are_reported_as_zero_per_second() {
+        let write = Request {
+            site: 0,
+            kind: Kind::Write,
+            ended_us: 1,
+            latency_us: 1,
+            has_succeeded: false,
+            staleness_us: None,
+        };
+        let late = Request { ended_us: 2 * SECOND_US, has_succeeded: true, ..write };
+        let mut summary = Summary { sites: &[], requests: &[write, late], duration_us: SECOND_US, rows: Vec::new() };
+        summary.latency(Duration::ZERO);
+        assert_eq!(summary.rows, [Row { measure: "Writes per second".to_owned(), site: None, value: 0.0 }]);
+    }
+
+    #[test]
+    fn missing_table_and_transaction_conflict_are_failures_but_a_false_condition_is_not() {
+        let succeeds = |answer| {
+            let (operation, outcome) = (Operation::DescribeTable { table: "t".to_owned() }, Some(Ok(answer)));
+            has_succeeded(&Event {
+                client: 0,
+                group: 0,
+                operation,
+                started_us: 0,
+                ended_us: Some(1),
+                outcome,
+                latest_s: None,
+            })
+        };
+        let cancelled = |code: &str| Answer::Cancelled(vec!["None".to_owned(), code.to_owned()]);
+        assert!(succeeds(Answer::ConditionFailed) && succeeds(cancelled("ConditionalCheckFailed")));
+        assert!(!succeeds(Answer::NoSuchTable) && !succeeds(cancelled("TransactionConflict")));
     }
 
     #[test]

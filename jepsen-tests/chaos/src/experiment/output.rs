@@ -72,7 +72,15 @@ fn summary(runs: &[Measured]) -> Vec<Vec<String>> {
     rows
 }
 
-/// Formats the summary for a terminal.
+/// Returns the warnings of all runs, each with its run's label if there are several.
+fn warnings(runs: &[Measured]) -> impl Iterator<Item = String> {
+    runs.iter().flat_map(move |run| {
+        let label = if runs.len() > 1 { format!(" for {}", run.label) } else { String::new() };
+        run.warnings.iter().map(move |warning| format!("Warning{label}: {warning}"))
+    })
+}
+
+/// Formats the summary and the warnings for a terminal.
 pub fn text(runs: &[Measured]) -> String {
     let rows = summary(runs);
     let widths: Vec<usize> =
@@ -81,7 +89,8 @@ pub fn text(runs: &[Measured]) -> String {
         0 => format!("{cell:<0$}", widths[at]),
         _ => format!("  {cell:>0$}", widths[at]),
     };
-    rows.iter().map(|row| row.iter().enumerate().map(cell).collect::<String>() + "\n").collect()
+    let table = rows.iter().map(|row| row.iter().enumerate().map(cell).collect::<String>() + "\n");
+    table.chain(warnings(runs).map(|warning| format!("\n{warning}\n"))).collect()
 }
 
 /// Formats rows as in RFC 4180.
@@ -106,14 +115,14 @@ fn seconds_csv(runs: &[Measured]) -> String {
 }
 
 fn requests_csv(runs: &[Measured]) -> String {
-    let header = ["run", "site", "kind", "started_us", "latency_us", "succeeded", "staleness_us"];
+    let header = ["run", "site", "kind", "ended_us", "latency_us", "succeeded", "staleness_us"];
     let rows = runs.iter().flat_map(|run| {
         run.requests.iter().map(|request| {
             vec![
                 run.label.clone(),
                 run.sites[request.site].clone(),
                 request.kind.name().trim_end_matches('s').to_lowercase(),
-                request.started_us.to_string(),
+                request.ended_us.to_string(),
                 request.latency_us.to_string(),
                 request.has_succeeded.to_string(),
                 request.staleness_us.map(|age_us| age_us.to_string()).unwrap_or_default(),
@@ -146,6 +155,8 @@ pub fn write(out: &Path, experiment: &Experiment, file: &str, command: &str, run
         0 => String::new(),
         count => format!(" <span class=\"unknown\">The experiment ended early, and lacks {count} of its runs.</span>"),
     };
+    let warnings: String =
+        warnings(runs).map(|text| ["<p class=\"unknown\">", &escape(&text), "</p>\n"].concat()).collect();
     let plots: String =
         plots.iter().map(|(_, svg)| svg.replacen("xmlns=\"http://www.w3.org/2000/svg\"", "", 1)).collect();
     let row = |(at, cells): (usize, Vec<String>)| {
@@ -159,7 +170,7 @@ pub fn write(out: &Path, experiment: &Experiment, file: &str, command: &str, run
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width\"><title>{title}</title><style>{STYLE}body {{ max-width: 52rem; }} \
          svg {{ margin-top: 1rem; }}</style></head><body>\n\
-         <h1>{title}</h1>\n<p>{description}</p>\n<p>Checks: {verdicts}.{missing}</p>\n{plots}\
+         <h1>{title}</h1>\n<p>{description}</p>\n<p>Checks: {verdicts}.{missing}</p>\n{warnings}{plots}\
          <p class=\"faint\">{DEFINITIONS}</p>\n<h2>Summary</h2>\n<table>\n{table}</table>\n\
          <h2>The experiment</h2>\n<pre>{command}</pre>\n<pre>{file}</pre>\n</body></html>\n"
     );
@@ -184,6 +195,7 @@ mod tests {
             rows: rows.iter().map(row).collect(),
             series: vec![Series { name: "write-ms", title: "Latency", is_logarithmic: true, values }],
             faults: vec![(0.0, 1.0, "command `a <b`".to_owned())],
+            warnings: vec!["It was <i>slow.".to_owned()],
         }
     }
 
@@ -203,6 +215,7 @@ mod tests {
         write(out.path(), &experiment.expect("valid"), file, "", &runs).expect("writable");
         let page = fs::read_to_string(out.path().join("report.html")).expect("the report was written");
         assert!(page.matches("<svg").count() == 2 && page.contains("lacks 1 of its runs"), "{page}");
+        assert!(page.contains("Warning: It was") && text(&runs).contains("Warning: It was"));
         for forbidden in ["<i>", "<b`", "http:", "<script", "src=", "NaN"] {
             assert!(!page.contains(forbidden), "{forbidden}");
         }

@@ -5,8 +5,8 @@ use super::{
     measure::{Kind, LOST_INSERTS, LOST_UPDATES, Measured, Series, WITHOUT_SERVICE},
     output::{Line, lines, number},
 };
+use crate::report::chart::{Area, DrawResult};
 use plotters::{
-    coord::Shift,
     prelude::*,
     style::text_anchor::{HPos, Pos, VPos},
 };
@@ -35,9 +35,6 @@ const COLORS: [RGBColor; RUNS_MAX] = [
     RGBColor(86, 180, 233),
 ];
 const INK: RGBColor = RGBColor(40, 44, 50);
-
-type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type DrawResult = Result<(), DrawingAreaErrorKind<io::Error>>;
 
 /// Returns each plot that has data, with the name of its file.
 pub fn all(varied: Option<&str>, runs: &[Measured]) -> io::Result<Vec<(&'static str, String)>> {

@@ -3,9 +3,10 @@
 use super::{
     key_value::KeyValue,
     measure::{Measured, Observed, measure},
-    metrics::Sampler,
+    metrics::{Conflicts, Sampler},
     schedule::Schedule,
     topology,
+    warnings::scheduling_delay,
 };
 use crate::{
     arguments::RunArgs,
@@ -54,7 +55,7 @@ impl Runner<'_> {
         let mut load = Load::new(&clusters, self.seed, None).await?;
         let result = execute(run, &mut clusters, &mut load, record, stop).await;
         if !setup.keep {
-            load.delete_external_tables().await;
+            load.delete_external_resources().await;
         }
         result
     }
@@ -104,19 +105,28 @@ async fn execute(
     let has_conflicts = clusters.len() > 1 && settings.table.consistency == Consistency::Eventual;
     let sampler = has_conflicts.then(|| Sampler::start(clusters));
     let mut schedule = Schedule::new(settings, clusters, tables, load.context.started, record.seed);
-    schedule.run(from, stop).await;
-    // Writes after the end would hide what the faults that last until then have done.
-    driver.stop();
+    let timeline = async {
+        schedule.run(from, stop).await;
+        // Writes after the end would hide what the faults that last until then have done.
+        driver.stop();
+    };
+    let scheduling_delay = scheduling_delay(timeline).await;
     let (duration, cpu_seconds) = (from.elapsed().min(settings.duration.0), own_cpu_seconds() - cpu_before);
-    let conflicts = sampler.map(Sampler::end).unwrap_or_default();
     let (faults, findings) = schedule.finish().await;
 
     record.ending = if *stop.borrow() { Ending::Interrupted } else { Ending::AsPlanned };
     (record.faults, record.final_checks) = (faults, Some(FinalChecks { findings, ..FinalChecks::default() }));
-    let record = load.finish(clusters, driver, record).await;
+    load.finish(clusters, driver, &mut record).await;
+    // Regions that were disconnected until the end find their conflicts only now.
+    let conflicts = match sampler {
+        Some(sampler) => sampler.end().await,
+        None => Conflicts::new(),
+    };
+    let record = load.check(clusters, record).await;
     let has_key_value = settings.workload.names.iter().any(|name| name == KEY_VALUE);
     let analysis = has_key_value.then(|| key_value.analyze(&record.events));
-    let observed = Observed { from: from - load.context.started, duration, sites, conflicts, cpu_seconds, analysis };
+    let from = from - load.context.started;
+    let observed = Observed { from, duration, sites, conflicts, cpu_seconds, scheduling_delay, analysis };
     let measured = measure(run, &record, observed);
     Ok((record, measured))
 }

@@ -27,8 +27,8 @@ const LATENCY_AXIS_MIN_US: u64 = 10_000;
 /// plotters writes only fixed colours. The page's variables replace them, so that charts follow the dark theme.
 const COLORS: [(RGBColor, &str); 4] = [(BLACK, "ink"), (GREEN, "good"), (RED, "bad"), (YELLOW, "warning")];
 
-type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type DrawResult = Result<(), DrawingAreaErrorKind<io::Error>>;
+pub(crate) type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+pub(crate) type DrawResult = Result<(), DrawingAreaErrorKind<io::Error>>;
 
 /// Returns an `svg` element, or a paragraph with the error, because the rest of the report is still useful.
 fn render(label: &str, height: u32, draw: impl FnOnce(&Area<'_>) -> DrawResult) -> String {
