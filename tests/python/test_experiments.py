@@ -2,10 +2,12 @@
 
 import csv
 import os
+import resource
 import signal
 import subprocess
 from pathlib import Path
 
+import boto3
 import pytest
 
 from cluster import binary
@@ -26,14 +28,14 @@ class Chaos:
         self.folder, self.out = folder, folder / "out"
         self.environment = os.environ | {"TMPDIR": str(folder), "STATOR_BINARY": str(binary())}
 
-    def start(self, *arguments):
+    def start(self, *arguments, **options):
         command = [Path(binary()).with_name("stator-chaos"), "run", *arguments]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-        return subprocess.Popen(command, cwd=self.folder, env=self.environment, **pipes)
+        return subprocess.Popen(command, cwd=self.folder, env=self.environment, **pipes, **options)
 
-    def start_file(self, text):
+    def start_file(self, text, **options):
         (self.folder / "test.toml").write_text(text)
-        return self.start("test.toml", "--out", self.out)
+        return self.start("test.toml", "--out", self.out, **options)
 
     def finish(self, process, status):
         """Returns the output, and asserts the exit status and that no file or process of the run is left."""
@@ -92,6 +94,14 @@ def test_experiment_compares_two_runs_in_a_report_and_in_csv(chaos):
 def test_malformed_experiment_is_refused_before_anything_starts(chaos, line, error):
     assert error in chaos.run_file(f"title = 't'\nduration = '1h'\n{line}", status=1)
     assert [path.name for path in chaos.folder.iterdir()] == ["test.toml"]
+
+
+def test_experiment_with_more_clients_than_open_files_is_refused(chaos):
+    def limit():
+        resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+
+    process = chaos.start_file("title = 't'\nduration = '1h'\nworkload.clients = 900", preexec_fn=limit)
+    assert "3:20: workload.clients: 900 clients need 3212 open files" in chaos.finish(process, 1)
 
 
 @pytest.mark.parametrize("presses", [1, 2])
@@ -165,6 +175,18 @@ def test_destroyed_region_loses_its_unsent_writes_only_in_an_eventual_table(chao
 
 
 @pytest.mark.slow
+def test_conflicts_count_also_if_the_regions_are_disconnected_until_the_end(chaos):
+    chaos.run_file("""
+        title = "A test"
+        duration = "3s"
+        cluster = { regions = ["us-east-1", "eu-west-1"], nodes = 1 }
+        workload = { rate = 60, key_value = { inserts = 0, eventual_reads = 0, strong_reads = 0, keys = 20 } }
+        fault = [{ kind = "isolate", region = "us-east-1", at = "0s" }]
+    """)
+    assert chaos.numbers("Conflicts")[0] > 1
+
+
+@pytest.mark.slow
 @pytest.mark.serial
 @pytest.mark.parametrize("name", ["eventual-and-strong", "replicas", "cache", "clock-skew"])
 def test_shipped_experiment_passes_its_checks_and_has_the_rows_of_the_guide(chaos, name):
@@ -191,6 +213,14 @@ def test_dynalite_passes_the_checks_and_loses_its_tables_without_a_data_folder(c
 
 
 @pytest.mark.slow
+def test_local_index_workload_passes_on_dynalite_with_one_client(chaos_with_npx):
+    # With more clients it can fail: findings/dynalite-drops-an-item-from-a-local-index-during-an-update.sh
+    workload = "workload = { names = ['local-index'], clients = 1 }"
+    system = (SHIPPED / "dynalite.toml").read_text().split("[system]")[1].split("[workload]")[0]
+    chaos_with_npx.run_file(f"title = 't'\nduration = '5s'\n{workload}\n[system]{system}")
+
+
+@pytest.mark.slow
 def test_workload_that_needs_transactions_is_refused_for_dynalite(chaos_with_npx):
     printed = chaos_with_npx.run_file((SHIPPED / "dynalite.toml").read_text().replace("counter", "bank"), status=1)
     assert "the workload bank needs TransactWriteItems, TransactGetItems, which dynalite lacks" in printed
@@ -199,7 +229,6 @@ def test_workload_that_needs_transactions_is_refused_for_dynalite(chaos_with_npx
 @pytest.mark.slow
 def test_running_endpoint_gets_the_users_faults_and_keeps_no_table(chaos, one_node):
     chaos.environment.update(AWS_ACCESS_KEY_ID=one_node.access_key, AWS_SECRET_ACCESS_KEY=one_node.secret_key)
-    del chaos.environment["STATOR_BINARY"]
     pid = one_node.nodes[0].process.pid
     faults = ["--faults", "command", "--inject", f"kill -STOP {pid}", "--heal", f"kill -CONT {pid}"]
     printed = chaos.finish(chaos.start("--endpoint", one_node.nodes[0].endpoint, "--duration", "10s", *faults), 0)
@@ -208,9 +237,26 @@ def test_running_endpoint_gets_the_users_faults_and_keeps_no_table(chaos, one_no
 
 
 @pytest.mark.slow
+def test_running_endpoint_keeps_no_function_role_or_backup(chaos, one_node):
+    endpoint = one_node.nodes[0].endpoint
+    session = boto3.Session(one_node.access_key, one_node.secret_key, region_name=one_node.region)
+    functions, iam = (session.client(name, endpoint_url=endpoint) for name in ("lambda", "iam"))
+
+    def resources():
+        mappings = functions.list_event_source_mappings()["EventSourceMappings"]
+        backups = one_node.client().list_backups(BackupType="ALL")["BackupSummaries"]
+        return functions.list_functions()["Functions"], mappings, iam.list_roles()["Roles"], backups
+
+    before = resources()
+    chaos.environment.update(AWS_ACCESS_KEY_ID=one_node.access_key, AWS_SECRET_ACCESS_KEY=one_node.secret_key)
+    process = chaos.start("--endpoint", endpoint, "--workload", "trigger,restore", "--duration", "5s", "--rate", "40")
+    assert "warning" not in chaos.finish(process, 0)
+    assert resources() == before
+
+
+@pytest.mark.slow
 def test_workloads_accept_the_conflicts_and_short_pages_that_dynamodb_may_return(chaos, one_node):
     chaos.environment.update(AWS_ACCESS_KEY_ID=one_node.access_key, AWS_SECRET_ACCESS_KEY=one_node.secret_key)
-    del chaos.environment["STATOR_BINARY"]
     faults, workloads = Faults(one_node), "register,unique,set,local-index,global-index"
     try:
         faults.add("conflict", "chaos-*", "--probability", 0.05)
