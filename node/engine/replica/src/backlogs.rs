@@ -1,8 +1,11 @@
 //! Tracks how far the consumers of a partition's changes (indexes, triggers, expiry) lag behind its writes, while this
 //! node leads the partition.
 
+use crate::shared::ChangeFeedStatus;
 use parking_lot::Mutex;
+use stator_changelog::SequenceNumber;
 use std::collections::BTreeMap;
+use tokio::sync::watch;
 
 /// The change records of a partition that one or more consumers, such as indexes or triggers, have not processed yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,16 +28,40 @@ impl Backlog {
     }
 }
 
+/// What a consumer last reported for one unit.
+#[derive(Clone, Copy, Debug, Default)]
+struct Reported {
+    backlog: Backlog,
+    /// The last processed record, if the consumer reads the partition's change log.
+    cursor: Option<SequenceNumber>,
+}
+
+impl Reported {
+    fn current(&self, last_change: SequenceNumber) -> Backlog {
+        let count = self.cursor.map_or(self.backlog.count, |cursor| last_change.0.saturating_sub(cursor.0));
+        Backlog { count, oldest_ms: self.backlog.oldest_ms.filter(|_| count > 0) }
+    }
+}
+
 /// The backlogs of one partition, keyed by consumer name and unit. A unit is one target of a consumer, such as an
 /// index.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Backlogs {
-    backlogs: Mutex<BTreeMap<(&'static str, u128), Backlog>>,
+    feed_status: watch::Receiver<ChangeFeedStatus>,
+    backlogs: Mutex<BTreeMap<(&'static str, u128), Reported>>,
     /// The latest delivery error for each destination (such as an index) to which changes cannot be delivered.
     errors: Mutex<BTreeMap<(&'static str, u128), String>>,
 }
 
 impl Backlogs {
+    pub(crate) fn new(feed_status: watch::Receiver<ChangeFeedStatus>) -> Backlogs {
+        Backlogs { feed_status, backlogs: Mutex::default(), errors: Mutex::default() }
+    }
+
+    fn last_change(&self) -> SequenceNumber {
+        self.feed_status.borrow().last_change
+    }
+
     /// Adds an empty backlog for a consumer that has started on this replica.
     pub fn register(&self, consumer: &'static str, unit: u128) {
         self.backlogs.lock().entry((consumer, unit)).or_default();
@@ -42,10 +69,22 @@ impl Backlogs {
 
     /// Updates a backlog. If `reported` has changes but no time for the oldest one, the previous time is kept.
     pub fn update(&self, consumer: &'static str, unit: u128, reported: Backlog) {
+        self.store((consumer, unit), Reported { backlog: reported, cursor: None });
+    }
+
+    /// Sets a backlog to the change records after `cursor`, including later ones. They are counted when the backlog is
+    /// read, because a consumer reports nothing while a delivery is blocked. If `oldest_ms` is `None`, the previous
+    /// time is kept.
+    pub fn update_cursor(&self, consumer: &'static str, unit: u128, cursor: SequenceNumber, oldest_ms: Option<u64>) {
+        self.store((consumer, unit), Reported { backlog: Backlog { count: 0, oldest_ms }, cursor: Some(cursor) });
+    }
+
+    fn store(&self, key: (&'static str, u128), mut reported: Reported) {
+        let last_change = self.last_change();
         let mut backlogs = self.backlogs.lock();
-        let backlog = backlogs.entry((consumer, unit)).or_default();
-        let oldest_ms = reported.oldest_ms.or(backlog.oldest_ms).filter(|_| reported.count > 0);
-        *backlog = Backlog { count: reported.count, oldest_ms };
+        let known = backlogs.entry(key).or_default();
+        reported.backlog.oldest_ms = reported.backlog.oldest_ms.or(known.backlog.oldest_ms);
+        *known = Reported { backlog: reported.current(last_change), ..reported };
     }
 
     /// Removes the backlog of a consumer that has stopped, because leadership moved or its destination (such as an
@@ -73,17 +112,20 @@ impl Backlogs {
     /// Returns the total backlog of each consumer that runs on this replica.
     pub fn by_consumer(&self) -> BTreeMap<&'static str, Backlog> {
         let mut all: BTreeMap<&'static str, Backlog> = BTreeMap::new();
-        for ((consumer, _), backlog) in self.backlogs.lock().iter() {
+        let last_change = self.last_change();
+        for ((consumer, _), reported) in self.backlogs.lock().iter() {
             let sum = all.entry(consumer).or_default();
-            *sum = sum.merge(*backlog);
+            *sum = sum.merge(reported.current(last_change));
         }
         all
     }
 
     /// Returns the backlogs of one change log consumer, by destination (such as an index).
     pub fn of(&self, consumer: &'static str) -> Vec<(u128, Backlog)> {
+        let last_change = self.last_change();
         let backlogs = self.backlogs.lock();
-        backlogs.range((consumer, 0)..=(consumer, u128::MAX)).map(|((_, unit), backlog)| (*unit, *backlog)).collect()
+        let units = backlogs.range((consumer, 0)..=(consumer, u128::MAX));
+        units.map(|((_, unit), reported)| (*unit, reported.current(last_change))).collect()
     }
 }
 
@@ -91,9 +133,13 @@ impl Backlogs {
 mod tests {
     use super::*;
 
+    fn empty() -> Backlogs {
+        Backlogs::new(watch::channel(ChangeFeedStatus::default()).1)
+    }
+
     #[test]
     fn backlog_age_grows_until_the_backlog_is_empty() {
-        let backlogs = Backlogs::default();
+        let backlogs = empty();
         let age_ms = |now_ms| backlogs.by_consumer().get("indexes").map(|all| (all.count, all.age_ms(now_ms)));
         assert_eq!(age_ms(9), None);
         backlogs.register("indexes", 1);
@@ -112,8 +158,24 @@ mod tests {
     }
 
     #[test]
+    fn backlog_after_a_cursor_grows_with_the_change_log_while_the_consumer_reports_nothing() {
+        let (feed_status, receiver) = watch::channel(ChangeFeedStatus::default());
+        let append_up_to = |last| feed_status.send_modify(|status| status.last_change = SequenceNumber(last));
+        let backlogs = Backlogs::new(receiver);
+        append_up_to(12);
+        backlogs.update_cursor("regions", 1, SequenceNumber(10), Some(100));
+        backlogs.update("expiry", 0, Backlog { count: 1, oldest_ms: Some(5) });
+        append_up_to(50);
+        assert_eq!(backlogs.of("regions"), [(1, Backlog { count: 40, oldest_ms: Some(100) })]);
+        assert_eq!(backlogs.by_consumer().values().map(|all| all.count).collect::<Vec<_>>(), [1, 40]);
+        backlogs.update_cursor("regions", 1, SequenceNumber(50), None);
+        append_up_to(51);
+        assert_eq!(backlogs.of("regions"), [(1, Backlog { count: 1, oldest_ms: None })]);
+    }
+
+    #[test]
     fn delivery_error_is_kept_until_cleared_or_until_the_backlog_is_removed() {
-        let backlogs = Backlogs::default();
+        let backlogs = empty();
         for (consumer, unit) in [("a", 1), ("b", 1), ("b", 2), ("b", 3)] {
             backlogs.set_error(consumer, unit, Some("refused".to_owned()));
         }
@@ -124,7 +186,7 @@ mod tests {
 
     #[test]
     fn backlogs_are_tracked_separately_per_change_consumer_and_target() {
-        let (backlogs, since) = (Backlogs::default(), |ms| Backlog { count: 1, oldest_ms: Some(ms) });
+        let (backlogs, since) = (empty(), |ms| Backlog { count: 1, oldest_ms: Some(ms) });
         for (consumer, unit, ms) in
             [("a", 1, 1), ("b", 0, 2), ("b", 1, 3), ("b", u128::MAX, 4), ("b", 0, 5), ("c", 0, 6)]
         {

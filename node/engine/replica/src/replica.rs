@@ -141,12 +141,13 @@ impl Replica {
         vector_codes::start(deps, &shared);
         let leadership = group.leadership();
         let mailbox = Mutex::new(Some(sender));
+        let backlogs = Backlogs::new(shared.feed_status.subscribe());
         Ok(Replica {
             shared,
             group,
             leadership,
             mailbox,
-            backlogs: Backlogs::default(),
+            backlogs,
             transfer_gate: LeadershipTransferGate::default(),
             ingestion: IngestionLock::default(),
             stream_archive: deps.stream_archive.clone(),

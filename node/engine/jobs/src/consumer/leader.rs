@@ -133,10 +133,15 @@ impl PartitionLeader {
         self.replica.ask(command).await
     }
 
-    /// Reports the backlog of undelivered changes. If `oldest_ms` is `None`, the previously reported time of the oldest
-    /// change is kept.
-    pub fn record_backlog(&self, count: u64, oldest_ms: Option<u64>) {
-        self.replica.backlogs.update(self.unit.0, self.unit.1, Backlog { count, oldest_ms });
+    /// Reports that the changes after `cursor` are undelivered. If `oldest_ms` is `None`, the previously reported time
+    /// of the oldest change is kept.
+    pub fn record_backlog(&self, cursor: SequenceNumber, oldest_ms: Option<u64>) {
+        self.replica.backlogs.update_cursor(self.unit.0, self.unit.1, cursor, oldest_ms);
+    }
+
+    /// Reports that neither the present changes nor later ones wait for the destination.
+    pub fn clear_backlog(&self) {
+        self.replica.backlogs.update(self.unit.0, self.unit.1, Backlog::default());
     }
 
     /// Records why changes cannot be delivered to their destination, for `stator status`. `None` clears the error.

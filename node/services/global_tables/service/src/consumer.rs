@@ -75,6 +75,7 @@ impl Consumer for Regions {
             if leader.sends_to(region) {
                 send(self, leader, region).await?;
             } else {
+                leader.clear_backlog();
                 leader.changed().await;
             }
         }

@@ -173,6 +173,8 @@ pub(in crate::scenarios) fn trigger_behind(seed: u64) -> ScenarioResult {
             sleep(15 * SECOND).await;
             write(ctx, v..v + 1).await;
         }
+        let pending = backlog(&ctx.cluster, "triggers").count;
+        result.record(check_eq("records in the backlog, including the unread ones", pending, RECORDS as u64 + 3));
         request_ok(ctx, Operation::DeleteTable, json!({"TableName": TABLE})).await;
         ctx.wait_for_catalog("the deletion of the table", |catalog| catalog.table(TABLE).is_none()).await;
         update(ctx, id, MappingSettings { batch_size: 400, parallelization: 3, ..calling(SLOW) }, true).await;

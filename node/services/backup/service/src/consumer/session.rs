@@ -195,13 +195,12 @@ impl<'a> Session<'a> {
     }
 
     fn record_backlog(&self, progress: &ArchiveProgress) {
-        let count = progress.last_change.0.saturating_sub(progress.log.up_to.0);
         // Estimate the time of the oldest unarchived change as the time at which this node first saw a backlog, or the
         // time of the newest archived change if that is later.
         let known = self.leader.replica.backlogs.of("archive");
         let known = known.iter().find(|(unit, _)| *unit == self.chain.id.0.into()).map(|(_, backlog)| backlog);
         let oldest_ms = known.and_then(|backlog| backlog.oldest_ms).unwrap_or_else(|| self.now_ms());
-        self.leader.record_backlog(count, Some(oldest_ms.max(progress.log.latest_ms)));
+        self.leader.record_backlog(progress.log.up_to, Some(oldest_ms.max(progress.log.latest_ms)));
     }
 
     fn now_ms(&self) -> u64 {

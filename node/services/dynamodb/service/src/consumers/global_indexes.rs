@@ -107,6 +107,7 @@ impl Consumer for GlobalIndexes {
             if leader.feeds(index) {
                 write_index(self, leader, index).await?;
             } else {
+                leader.clear_backlog();
                 leader.changed().await;
             }
         }

@@ -162,7 +162,7 @@ impl Sender<'_> {
         };
         let feed = self.leader.ask(read).await?;
         let RegionFeed { mut items, after, up_to, copy, copied, oldest_ms, more, watermark_ms } = *feed;
-        self.record_backlog(after, oldest_ms);
+        self.leader.record_backlog(after, oldest_ms);
         // Check this after the read, and in the replica, because the leader's status may not show the retirement yet.
         if self.leader.replica.is_retired() {
             items = forwarded::without_outdated(&self.regions.node, self.leader.replica.table_id(), items).await?;
@@ -182,7 +182,7 @@ impl Sender<'_> {
         // still holds, because replication only moves forward.
         let watermark_ms = watermark_ms.or(self.position.as_ref().and_then(|position| position.watermark_ms));
         self.position = Some(Position { up_to, watermark_ms, copy, copied });
-        self.record_backlog(up_to, None);
+        self.leader.record_backlog(up_to, None);
         Ok(more)
     }
 
@@ -326,11 +326,6 @@ impl Sender<'_> {
                 () = environment.sleep(until_announce), if !is_announced => self.announce_watermark().await?,
             }
         }
-    }
-
-    fn record_backlog(&self, up_to: SequenceNumber, oldest_ms: Option<u64>) {
-        let count = self.leader.last_change().0.saturating_sub(up_to.0);
-        self.leader.record_backlog(count, oldest_ms);
     }
 }
 

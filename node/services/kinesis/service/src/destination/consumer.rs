@@ -62,6 +62,11 @@ impl Consumer for Sender {
     }
 
     async fn serve(self: &Arc<Self>, leader: &mut PartitionLeader, first_version: u64) -> Result<(), SessionError> {
+        // The partition's changes are also pending while it waits for its predecessors.
+        if let Some(cursor) = leader.replica.applied(|state| stator_partition::destination::of(state).cursor).flatten()
+        {
+            leader.record_backlog(cursor, None);
+        }
         leader.wait_for_predecessors(&self.node, Drain::Destination).await?;
         let environment = self.node.environment();
         let (mut delivered, mut save_at) = (SequenceNumber(0), Duration::ZERO);
@@ -70,10 +75,10 @@ impl Consumer for Sender {
             let cursor = page.cursor.ok_or(SessionError::OtherVersion)?;
             delivered = delivered.max(cursor);
             let oldest_ms = page.records.first().map(|oldest| oldest.created_ms);
-            leader.record_backlog(page.last_change.0.saturating_sub(delivered.0), oldest_ms);
+            leader.record_backlog(delivered, oldest_ms);
             let outcome = self.deliver(leader, first_version, &page, &mut delivered).await;
             leader.set_error(outcome.as_ref().err().map(ToString::to_string));
-            leader.record_backlog(page.last_change.0.saturating_sub(delivered.0), None);
+            leader.record_backlog(delivered, None);
             // The successors of a retired partition wait for its cursor.
             let is_urgent = outcome.is_err() || leader.is_retired() && delivered >= page.last_change;
             let mut is_saved = delivered <= cursor;

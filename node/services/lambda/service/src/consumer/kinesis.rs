@@ -68,7 +68,7 @@ impl Consumer for KinesisTriggers {
     async fn serve(self: &Arc<Self>, leader: &mut PartitionLeader, mapping: MappingId) -> Result<(), Infallible> {
         if leader.is_retired() {
             // The successors of the split or merge have the shards now.
-            leader.record_backlog(0, None);
+            leader.clear_backlog();
             leader.leadership_lost().await;
             return Ok(());
         }

@@ -112,7 +112,7 @@ impl<'a> MappedPartition<'a> {
     /// Reports the records that wait for the predecessors, and pauses until it is time to ask those again.
     async fn wait_for_predecessors(&self) -> Result<SessionEnd, SessionError> {
         let done = self.show().await?.position.done;
-        self.leader.record_backlog(self.leader.last_change().0.saturating_sub(done.0), None);
+        self.leader.record_backlog(done, None);
         self.triggers.node.environment().sleep(PREDECESSORS_POLL_INTERVAL).await;
         Ok(SessionEnd::Stopped)
     }
@@ -189,7 +189,7 @@ impl<'a> MappedPartition<'a> {
 
     /// Marks the mapping as disabled in the partition, so that the Raft group can quiesce.
     async fn disable(&self) -> Result<SessionEnd, SessionError> {
-        self.leader.record_backlog(0, None);
+        self.leader.clear_backlog();
         if !self.show().await?.is_disabled {
             self.change(TriggerChange::Disable { mapping: self.mapping }).await?;
         }

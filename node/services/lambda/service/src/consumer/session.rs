@@ -154,7 +154,7 @@ impl Session<'_, '_> {
         if is_retired {
             mapped.finish_retired(mapping, number, &position).await?;
         }
-        mapped.leader.record_backlog(0, None);
+        mapped.leader.clear_backlog();
         Ok(SessionEnd::Idle)
     }
 
@@ -199,7 +199,7 @@ impl Session<'_, '_> {
                 }
             }
             self.buffer.set(self.batches.buffered_bytes());
-            self.mapped.leader.record_backlog(self.batches.pending_count() as u64, self.batches.oldest_ms());
+            self.record_backlog();
             self.read(&now);
             self.save_result(&now);
             if self.batches.is_done() && !self.checkpoint.is_saving {
@@ -220,6 +220,15 @@ impl Session<'_, '_> {
                 return Ok(ShardEnd::Stopped);
             }
         }
+    }
+
+    /// Reports the unfinished records in the buffer, and those that are not read yet.
+    fn record_backlog(&self) {
+        // Records finish out of order, so step back from the last read one by the number of unfinished ones.
+        let cursor = self.batches.last_read().0.saturating_sub(self.batches.pending_count() as u64);
+        // The time of an unread record is unknown, and the previously reported one is that of a finished record.
+        let oldest_ms = self.batches.oldest_ms().unwrap_or(self.mapped.triggers.node.environment().clock.wall_ms());
+        self.mapped.leader.record_backlog(SequenceNumber(cursor), Some(oldest_ms));
     }
 
     /// Stops delivering records if the event source mapping has changed, and resets the retry counts if the function

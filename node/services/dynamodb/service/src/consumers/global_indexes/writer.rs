@@ -74,10 +74,12 @@ async fn wait_for_predecessors(
         if let Some(outcome) = environment.timeout(BACKLOG_INTERVAL, drained.as_mut()).await {
             return outcome;
         }
-        let cursor = leader.replica.applied(|state| cursors::index(state, index)).flatten();
-        let count = cursor.map_or(0, |cursor| leader.last_change().0.saturating_sub(cursor.processed.0));
-        oldest_ms = oldest_ms.or((count > 0).then(|| environment.clock.wall_ms()));
-        leader.record_backlog(count, oldest_ms);
+        let Some(cursor) = leader.replica.applied(|state| cursors::index(state, index)).flatten() else {
+            leader.clear_backlog();
+            continue;
+        };
+        oldest_ms = oldest_ms.or((leader.last_change() > cursor.processed).then(|| environment.clock.wall_ms()));
+        leader.record_backlog(cursor.processed, oldest_ms);
     }
 }
 
@@ -168,7 +170,7 @@ impl IndexWriter<'_> {
         let pages_before = self.session.pages_delivered();
         let (oldest, more, key_violations) =
             (feed.oldest.map(|oldest| oldest.physical_ms()), feed.more, feed.key_violations);
-        self.record_backlog(oldest);
+        self.leader.record_backlog(self.session.position(), oldest);
         // A full batch is not delayed, or the change log would fill up and throttle the table.
         if !more && !feed.changes.is_empty() {
             self.inject_lag().await;
@@ -182,7 +184,7 @@ impl IndexWriter<'_> {
             self.session.saved();
         }
         self.deliver(deliveries, &receivers).await?;
-        self.record_backlog(None);
+        self.leader.record_backlog(self.session.position(), None);
         // Round trips are slow on a busy node, so the index can only catch up with larger batches.
         let may_grow = more && rows <= BATCH_ROWS_MAX && self.elapsed().saturating_sub(started) <= BATCH_TIME_MAX;
         let next_bytes = if may_grow { bytes * 2 } else { bytes / 2 };
@@ -239,10 +241,5 @@ impl IndexWriter<'_> {
         }
         sending.confirm_all(&mut self.session).await;
         sending.into_result()
-    }
-
-    fn record_backlog(&self, oldest_ms: Option<u64>) {
-        let count = self.leader.last_change().0.saturating_sub(self.session.position().0);
-        self.leader.record_backlog(count, oldest_ms);
     }
 }
