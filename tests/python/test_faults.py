@@ -33,6 +33,7 @@ INDEX = {
     "Projection": {"ProjectionType": "ALL"},
 }
 ADD_ONE = {"UpdateExpression": "ADD n :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}
+PENDING = 'stator_consumers_changes_pending{consumer="%s"}'
 COUNTING_FUNCTION = """
 import boto3
 
@@ -459,11 +460,12 @@ def test_delayed_requests_leave_memory_for_other_tables(cluster, faults, table, 
     assert [write.exception() for write in writes] == [None] * 40
 
 
-def test_lagging_index_misses_writes_and_catches_up(client, faults, indexed):
+def test_lagging_index_misses_writes_and_catches_up(cluster, client, faults, indexed):
     faults.add("index-lag", indexed, "--delay", "1m")
     for number in range(5):
         client.put_item(TableName=indexed, Item=key(number) | {"l": {"S": "x"}})
     wait_until(lambda: faults.rules()[0]["injected"], description="a delayed batch")
+    wait_until(lambda: cluster.metric(PENDING % "indexes") >= 5, description="the backlog in the metrics")
     assert client.scan(TableName=indexed, IndexName="global")["Count"] == 0
     assert client.scan(TableName=indexed, IndexName="by-l", ConsistentRead=True)["Count"] == 5
     faults.clear()
@@ -518,8 +520,11 @@ def test_paused_replication_shows_as_paused_and_loses_nothing(tmp_path):
         wait_until(lambda: count(home) == 6, description="the other direction")
         wait_until(lambda: states() == ["paused"], description="the paused work in the status")
         assert count(away) == 1 and home.node.status()["warnings"] == []
+        write(home, 5)
+        wait_until(lambda: home.cluster.metric(PENDING % "regions") >= 6, description="the backlog in the metrics")
         faults.clear()
-        wait_until(lambda: count(away) == 6, description="the paused writes")
+        wait_until(lambda: count(away) == 7, description="the paused writes")
+        wait_until(lambda: home.cluster.metric(PENDING % "regions") == 0, description="an empty backlog")
 
 
 @pytest.mark.slow
@@ -534,6 +539,9 @@ def test_rules_hit_a_strongly_consistent_global_table_only_in_their_own_region(t
         # The leader is in at most one of these regions, so another forwards its requests.
         for number, region in enumerate(regions):
             faults, client, other = Faults(region.cluster), clients[number], clients[number - 1]
+            for selection in (["--table", "strong"], []):
+                refusal = faults.run("add", "paused-replication", *selection)
+                assert refusal.returncode != 0 and "table strong, because it is strongly consistent" in refusal.stderr
             faults.add("throttling", "strong")
             assert outcome(client.update_item, **counter, **ADD_ONE) == "ThrottlingException"
             assert outcome(client.get_item, **counter, ConsistentRead=True) == "ThrottlingException"
@@ -556,6 +564,54 @@ def test_run_exits_with_the_status_of_the_command_and_removes_only_its_own_rules
     assert "--seed 7" in done.stderr and "No request matched" in done.stderr
     assert "cannot run no-such-program" in faults.run("run", "--preset", "pages", "--", "no-such-program").stderr
     assert [rule["id"] for rule in faults.rules()] == [own["id"]]
+
+
+def run_with_requests(faults, send, *options):
+    """Calls `send` while the command of `faults run` waits, and returns the report."""
+    command = [binary(), "faults", "run", *map(str, options), "--", "sh", "-c", "echo started; cat"]
+    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+    with subprocess.Popen(command, env=faults.variables, text=True, **pipes) as process:
+        assert process.stdout.readline() == "started\n"
+        send()
+        report = process.communicate(timeout=60)[1]
+    assert process.returncode == 0, report
+    return report
+
+
+def test_run_that_injects_nothing_reports_that_and_the_likely_cause(client, faults, table, table_name):
+    def report(name, send=lambda: None):
+        return run_with_requests(faults, send, "--preset", "latency", "--seed", 1, "--table", name)
+
+    def use_temporary_table():
+        create_table(client, temporary)
+        client.get_item(TableName=temporary, Key=key(1))
+        client.delete_table(TableName=temporary)
+
+    temporary = f"{table_name}-temporary"
+    misspelt, unused, spared = report("misspelt"), report(table), report(temporary, use_temporary_table)
+    assert all("this run shows nothing" in text for text in (misspelt, unused, spared))
+    assert "--table misspelt selected no table" in misspelt and "selected no table" not in unused + spared
+    assert "Check --preset and --table" in unused and "other seeds" not in unused
+    assert "Try other seeds" in spared and "No request matched" not in spared
+
+
+def test_preset_of_conflicts_matches_transactions_and_no_single_write(client, faults, table):
+    def send():
+        client.put_item(TableName=table, Item=key(1))
+        client.execute_statement(**insert(table, 2))
+        assert faults.rules()[0]["matched"] == 0
+        outcome(client.transact_write_items, TransactItems=[{"Put": {"TableName": table, "Item": key(1)}}])
+        assert faults.rules()[0]["matched"] == 1
+
+    run_with_requests(faults, send, "--preset", "conflicts", "--table", table)
+
+
+@pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_DYNAMODB"])
+def test_run_sends_the_command_to_the_node_of_its_rules_whatever_the_environment_names(trio, variable):
+    faults, node = Faults(trio), trio.nodes[1]
+    faults.variables[variable] = "http://127.0.0.1:9"
+    for target in (["--endpoint", node.endpoint], ["--data", node.data]):
+        assert faults.output(*target, "run", "--preset", "pages", "--", "printenv", variable) == f"{node.endpoint}\n"
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGQUIT, signal.SIGTERM], ids=lambda number: number.name)

@@ -219,6 +219,7 @@ fn print_hits(reply: &FaultsReply, count_max: usize) {
         output::line("\nLatest hits:");
         let latest = rows.split_off(rows.len().saturating_sub(count_max));
         output::table(&["TIME", "FAULT", "TABLE", "TARGET", "MATCH", "NODE"], latest);
+        output::line("MATCH is the request's number among all that matched its rule on that node, including retries.");
     }
 }
 

@@ -12,7 +12,7 @@ pub enum Preset {
     Batches,
     /// Short and empty pages
     Pages,
-    /// Transaction conflicts
+    /// Transactions that a conflict cancels
     Conflicts,
     /// Stale reads and lagging global indexes
     Consistency,
@@ -39,11 +39,16 @@ const RULES: [(Preset, Kind, f64); 11] = [
     (Preset::Latency, Kind::Latency, 0.05),
 ];
 
+/// The operations that a preset's conflicts hit. A single write conflicts only with a transaction, so in an application
+/// without transactions it never does.
+const TRANSACTIONS: [&str; 3] = ["TransactGetItems", "TransactWriteItems", "ExecuteTransaction"];
+
 /// Returns the rules of the presets. They take their table, seed and lifetime from `shared`.
 pub fn rules(presets: &[Preset], shared: &Rule) -> Vec<Rule> {
     let chosen = RULES.iter().filter(|(preset, ..)| presets.contains(preset) || presets.contains(&Preset::All));
     let rule = |&(_, kind, probability): &(Preset, Kind, f64)| Rule {
         kind: kind.name().to_owned(),
+        operations: if kind == Kind::Conflict { TRANSACTIONS.map(str::to_owned).into() } else { Vec::new() },
         probability: Some(probability),
         ..shared.clone()
     };

@@ -5,11 +5,7 @@ use super::{
     presets::{self, Preset},
     print_hits, renew,
 };
-use crate::{
-    args::AnyTarget,
-    common::{connection::connect, target::endpoint_from_env},
-    output,
-};
+use crate::{args::AnyTarget, common::connection::connect, output};
 use clap::{Args, builder::NonEmptyStringValueParser};
 use futures::{FutureExt, future::select_all};
 use rustix::{
@@ -19,7 +15,7 @@ use rustix::{
 use stator_cluster::admin::text;
 use stator_environment::os;
 use stator_proto::faults::{ClearFaultsRequest, FaultsReply, Rule, RuleStatus};
-use stator_server::error::ServerError;
+use stator_server::{error::ServerError, variable};
 use std::{
     convert::Infallible,
     ffi::OsString,
@@ -51,7 +47,7 @@ pub struct RunArgs {
     /// Repeat the choices of an earlier run with this seed [default: random]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// The command and its arguments. It gets AWS_ENDPOINT_URL, unless that is set
+    /// The command and its arguments. Its AWS_ENDPOINT_URL names the node that has the rules
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -100,13 +96,13 @@ pub async fn run(arguments: RunArgs, target: &AnyTarget) -> Result<ExitCode, Ser
     let (program, rest) = command.split_first().ok_or_else(|| ServerError::Usage("name a command".to_owned()))?;
     let mut command = Command::new(program);
     command.args(rest);
-    if endpoint_from_env().is_none() {
-        let url = match target.endpoint() {
-            Some(url) => url,
-            None => stator_admin::client::endpoint(&mut connect(&target.local).await?).await?.0,
-        };
-        command.env("AWS_ENDPOINT_URL", url);
-    }
+    let url = match target.endpoint() {
+        Some(url) => url,
+        None => stator_admin::client::endpoint(&mut connect(&target.local).await?).await?.0,
+    };
+    // The SDKs prefer the variable of the service. If that is set, the general one is meant for other services.
+    let has_own_variable = variable("AWS_ENDPOINT_URL_DYNAMODB").is_some();
+    command.env(if has_own_variable { "AWS_ENDPOINT_URL_DYNAMODB" } else { "AWS_ENDPOINT_URL" }, url);
     let mut signals = Signals::listen().map_err(ServerError::io("cannot handle signals"))?;
     let (table, lifetime_ms) = (table.unwrap_or_default(), Some(milliseconds(LIFETIME)));
     let added = add(target, presets::rules(&preset, &Rule { table, seed, lifetime_ms, ..Rule::default() })).await?;
@@ -117,7 +113,9 @@ pub async fn run(arguments: RunArgs, target: &AnyTarget) -> Result<ExitCode, Ser
     };
     match clear(target, ClearFaultsRequest { ids, all: false }).await {
         // The report goes to stderr, so that stdout has only the command's output.
-        Ok(reply) if status.is_ok() => drop(writeln!(io::stderr(), "\n{}", output::capture(|| report(&reply)))),
+        Ok(reply) if status.is_ok() => {
+            drop(writeln!(io::stderr(), "\n{}", output::capture(|| report(&added, &reply))));
+        }
         Ok(_) => {}
         Err(error) => output::warning(&format!("the rules stay for up to {LIFETIME:?}: {error}")),
     }
@@ -136,8 +134,9 @@ async fn keep_renewing(target: &AnyTarget, ids: &[u64]) -> Infallible {
     }
 }
 
-fn report(reply: &FaultsReply) {
-    let Some(seed) = reply.rules.first().and_then(|status| status.rule.as_ref()?.seed) else {
+/// Prints what was injected. `added` and `reply` have the rules as they were before and after the command.
+fn report(added: &FaultsReply, reply: &FaultsReply) {
+    let Some(Rule { seed: Some(seed), table, .. }) = reply.rules.first().and_then(|status| status.rule.as_ref()) else {
         return output::line("The rules were removed while the command ran, so their hits are unknown.");
     };
     let counts = |status: &RuleStatus| status.counts.as_ref().map_or((0, 0), |it| (it.matched, it.injected));
@@ -149,7 +148,17 @@ fn report(reply: &FaultsReply) {
     };
     output::table(&["FAULT", "SELECTS", "MATCHED", "INJECTED"], reply.rules.iter().map(row).collect());
     print_hits(reply, HITS_MAX);
-    if reply.rules.iter().all(|status| counts(status).0 == 0) {
-        output::line("No request matched a rule. Check the presets, and that the command uses this cluster.");
+    if injected > 0 {
+        return;
     }
+    output::line("No fault was injected, so this run shows nothing about how the command handles faults.");
+    if reply.rules.iter().any(|status| counts(status).0 > 0) {
+        return output::line("Requests matched, but none was chosen. Try other seeds, or send more requests.");
+    }
+    // A missing table is no mistake by itself, because the command may create and delete it.
+    if table != "*" && !added.rules.iter().chain(&reply.rules).any(|status| status.has_tables) {
+        output::line(&format!("--table {table} selected no table before or after the command."));
+    }
+    let options = if table == "*" { "--preset" } else { "--preset and --table" };
+    output::line(&format!("No request matched a rule. Check {options}, and that the command uses this cluster."));
 }

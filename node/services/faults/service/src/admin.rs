@@ -125,9 +125,24 @@ fn describe_kind(kind: Kind) -> proto::Kind {
 
 fn parse(given: &[proto::Rule], catalog: &Catalog, seed: u64) -> Result<Vec<Rule>, String> {
     let rules = given.iter().map(|rule| Rule::parse(rule, seed)).collect::<Result<Vec<_>, _>>()?;
-    match rules.iter().flat_map(|rule| &rule.region).find(|region| catalog.regions().named(region).is_none()) {
-        Some(region) => Err(format!("region {region} is not linked: `stator regions list` shows the regions")),
-        None => Ok(rules),
+    rules.iter().filter(|rule| rule.kind == Kind::PausedReplication).try_for_each(|rule| check_pause(rule, catalog))?;
+    Ok(rules)
+}
+
+/// Refuses a pause of replication to an unknown region, or one whose only global tables are strongly consistent.
+fn check_pause(rule: &Rule, catalog: &Catalog) -> Result<(), String> {
+    let regions = catalog.regions();
+    if let Some(region) = rule.region.as_ref().filter(|region| regions.named(region).is_none()) {
+        return Err(format!("region {region} is not linked: `stator regions list` shows the regions"));
+    }
+    let selected = || catalog.tables().filter(|table| rule.selects_table(&table.name));
+    match selected().find(|table| regions.strong().get(table.id).is_some()) {
+        Some(strong) if selected().all(|table| regions.table(table.id).is_none()) => Err(format!(
+            "paused-replication cannot hit table {}, because it is strongly consistent: \
+             choose an eventually consistent global table, or the fault `latency`",
+            strong.name
+        )),
+        _ => Ok(()),
     }
 }
 
