@@ -33,7 +33,7 @@ mod resources;
 pub mod runtimes;
 mod sandbox_https;
 pub mod settings;
-mod shared_clusters;
+pub mod shared_clusters;
 pub mod shutdown;
 mod sockets;
 mod time_scale;

@@ -18,6 +18,7 @@ use stator_server::{
     encryption::unlock,
     error::ServerError,
     settings::{data_directory, encryption::MasterKeyArgs},
+    shared_clusters::{LOG_FOLDER, ROWS_FOLDER, store_folders},
 };
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows, Settings};
 use std::{
@@ -89,15 +90,21 @@ fn check_directory(
         error => error.into(),
     })?;
     let settings = Settings { encryption, ..Settings::default() }.for_disk(directory.path());
-    let log = match FileLog::open(&directory.log_path(), &settings, LogMetrics::new(&mut Registry::default())) {
-        Ok(log) => log,
-        Err(error) => return Ok(Err(error)),
-    };
-    let rows: Arc<dyn Rows> = match RocksRows::open(&directory.rows_path(), &settings) {
-        Ok(rows) => Arc::new(rows),
-        Err(error) => return Ok(Err(error)),
-    };
-    Ok(check_rows_and_log(&rows, &log, report))
+    for folder in store_folders(data).map_err(ServerError::io("cannot list the shared clusters"))? {
+        let (name, mut shared) = (folder.strip_prefix(data).unwrap_or(&folder).display(), Report::default());
+        let checked = check_store((&folder.join(LOG_FOLDER), &folder.join(ROWS_FOLDER)), &settings, &mut shared);
+        let findings = shared.findings.into_iter().chain(checked.err().map(|error| error.to_string()));
+        report.findings.extend(findings.map(|finding| format!("{name}: {finding}")));
+        let partitions = text::counted(shared.partitions.len() as u64, "partitions");
+        report.notes.push(format!("{name}: {partitions} of strongly consistent global tables"));
+    }
+    Ok(check_store((&directory.log_path(), &directory.rows_path()), &settings, report))
+}
+
+fn check_store((log, rows): (&Path, &Path), settings: &Settings, report: &mut Report) -> Result<(), DiskError> {
+    let log = FileLog::open(log, settings, LogMetrics::new(&mut Registry::default()))?;
+    let rows: Arc<dyn Rows> = Arc::new(RocksRows::open(rows, settings)?);
+    check_rows_and_log(&rows, &log, report)
 }
 
 fn check_rows_and_log(rows: &Arc<dyn Rows>, log: &FileLog, report: &mut Report) -> Result<(), DiskError> {

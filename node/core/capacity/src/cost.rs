@@ -28,7 +28,7 @@ pub struct Cost {
 pub struct EntryCost {
     /// The global index that is charged.
     pub index: TableId,
-    /// The index entry's row key. Empty if this is a retry of a write that was already executed.
+    /// The index entry's row key. Empty if the write was executed earlier, or by a shared table.
     pub row_key: Bytes,
     /// The write capacity units consumed.
     pub units: Units,
@@ -65,7 +65,10 @@ impl Cost {
             }
             Err(Refusal::Cancelled(reasons)) => Cost::of_own(Units::whole(reasons.len() as u64)),
             Ok(_) if let Command::UseCapacity(usage) = command => {
-                Cost::of_own(Units::of_halves(usage.half_units.unwrap_or(0)))
+                let entry =
+                    |&(index, halves)| EntryCost { index, row_key: Bytes::new(), units: Units::of_halves(halves) };
+                let own = Units::of_halves(usage.half_units.unwrap_or(0));
+                Cost { own, entries: usage.indexes.iter().map(entry).collect() }
             }
             Ok(_) | Err(_) => Cost::default(),
         };

@@ -238,6 +238,9 @@ pub enum Refusal {
     /// is out of date. The command was not executed.
     #[error("the table is a strongly consistent global table, so the request must go to its shared cluster")]
     StrongTable,
+    /// Like [`Refusal::DiskFull`], for a shared table. Holds the node's region and its id there.
+    #[error("the disk of node {1} in region {0} is nearly full")]
+    RegionDiskFull(String, stator_item::NodeId),
 }
 
 /// Classifies the [`Refusal`] of a write by whether another attempt of the same write, delayed in the network, may
@@ -273,6 +276,7 @@ impl Refusal {
             | Refusal::Throttled(_)
             | Refusal::ChangeLogFull
             | Refusal::StreamFull
+            | Refusal::RegionDiskFull(..)
             | Refusal::DiskFull(_) => RefusalKind::Backpressure,
             Refusal::NoSuchTable
             | Refusal::StaleEpoch { .. }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{CapacityKind, GlobalIndex, KeySpan};
 use stator_changelog::{ChangedBy, SequenceNumber};
-use stator_item::{Key, RegionId};
+use stator_item::{Key, RegionId, TableId};
 
 /// The value of [`Replicate::region`](crate::regions::Replicate::region) for a shared table. Such a table belongs to no
 /// region, and needs neither tombstones nor versions that other regions understand.
@@ -154,12 +154,14 @@ pub struct WriteWithIndexes {
 }
 
 /// Applies a replica table's capacity limits to a request that the shared table serves.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UseCapacity {
     /// The capacity that the request needs.
     pub kind: CapacityKind,
     /// `None` before the request, which may be throttled. Afterwards its cost, in half capacity units.
     pub half_units: Option<u64>,
+    /// The global indexes that a write may change, each with 0. Afterwards those that it has changed, with their costs.
+    pub indexes: Vec<(TableId, u64)>,
 }
 
 impl_ask!(UseCapacity, Done);

@@ -241,6 +241,12 @@ impl Meters {
     }
 }
 
+/// Returns `false` for a request that may already have taken effect.
+fn may_throttle(request: &Request) -> bool {
+    let is_served = matches!(&*request.command, Command::UseCapacity(usage) if usage.half_units.is_some());
+    request.attempt == Attempt::First && !is_served
+}
+
 /// Throttles the commands of one partition, and charges them for the capacity that they consume.
 pub(crate) struct Metering {
     partition: PartitionId,
@@ -306,11 +312,10 @@ impl Metering {
         now: Duration,
     ) -> Result<(), Box<Throttled>> {
         let Some((kind, table)) = request.command.capacity_kind().zip(table) else { return Ok(()) };
-        if request.attempt == Attempt::Repeated {
+        if !may_throttle(request) {
             return Ok(());
         }
         let admitted = match &*request.command {
-            Command::UseCapacity(usage) if usage.half_units.is_some() => Ok(()),
             Command::AdmittedRead(_) => self.meter.throttle.lock().admit_to_partition(self.partition, table, kind, now),
             _ => self.meter.throttle.lock().admit(self.partition, table, kind, now),
         };
@@ -347,7 +352,7 @@ impl Metering {
         let cost = Cost::of(&request.command, outcome, request.consistency == Consistency::Strong);
         self.load.count(&request.command, kind, cost.own);
         if let Some(table) = table {
-            if request.attempt == Attempt::First {
+            if may_throttle(request) {
                 for entry in &cost.entries {
                     let admitted = self.meter.throttle.lock().admit_entry(table, entry, now);
                     admitted.map_err(|throttled| self.refuse(throttled))?;

@@ -191,6 +191,13 @@ impl From<ExpressionError> for ApiError {
     }
 }
 
+fn disk_full(node: &str) -> ApiError {
+    ApiError::Throttled(format!(
+        "The disk of node {node} is nearly full. Reads and deletes still work. Other writes are rejected until disk \
+         space is freed"
+    ))
+}
+
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> ApiError {
         match refusal {
@@ -209,10 +216,8 @@ impl From<Refusal> for ApiError {
             Refusal::Overloaded => ApiError::Throttled(
                 "The request was throttled because the partition has too much work waiting. Retry it later.".into(),
             ),
-            Refusal::DiskFull(node) => ApiError::Throttled(format!(
-                "The disk of node {node} is nearly full. Reads and deletes still work. Other writes are rejected until \
-                 disk space is freed"
-            )),
+            Refusal::DiskFull(node) => disk_full(&node.to_string()),
+            Refusal::RegionDiskFull(region, node) => disk_full(&format!("{node} in region {region}")),
             Refusal::ChangeLogFull => ApiError::Throttled(INDEX_PROVISIONED.into()),
             Refusal::StreamFull => ApiError::Throttled(
                 "The table's stream has reached its disk quota. Writes are accepted again as records expire after 24 \

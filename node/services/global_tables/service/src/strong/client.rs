@@ -3,11 +3,11 @@
 //! A node whose catalog is out of date cannot go wrong: a replica table refuses those requests, and a shared table is
 //! deleted before its replica table takes them again.
 
-use super::StrongTables;
+use super::{StrongTables, local_id};
 use bytes::Bytes;
 use stator_capacity::Cost;
-use stator_catalog::{PartitionDescription, TableDescription, strong_table::Phase};
-use stator_cluster::{Consistency, Deadline, PartitionClient, ReplyKey, SubmitOptions};
+use stator_catalog::{NodeInfo, PartitionDescription, TableDescription, strong_table::Phase};
+use stator_cluster::{Consistency, Deadline, Node, PartitionClient, ReplyKey, SubmitOptions};
 use stator_commands::{
     Command, Refusal, Reply,
     strong_tables::{UseCapacity, WriteWithIndexes},
@@ -39,6 +39,7 @@ struct Client {
 
 #[derive(Clone)]
 struct Shared {
+    member: Arc<Node>,
     client: Arc<dyn PartitionClient>,
     table: TableId,
 }
@@ -58,7 +59,8 @@ impl Client {
         let catalog = self.tables.node.catalog();
         let strong = catalog.regions().strong().get(table)?;
         let Phase::Active(table) = strong.phase else { return None };
-        Some(Shared { client: self.tables.member(strong.cluster)?.partition_client(), table })
+        let member = self.tables.member(strong.cluster)?;
+        Some(Shared { client: member.partition_client(), member, table })
     }
 
     /// Sends a client's command to the shared table. Waits while the table is becoming strong or ordinary.
@@ -76,6 +78,15 @@ impl Client {
                 match self.metered((table, position), &command, send, deadline).await {
                     // The command had no effect, and the replica table is about to take over.
                     Err(Refusal::NoSuchTable) => {}
+                    // Operators do not know the ids of a shared cluster.
+                    Err(Refusal::DiskFull(id)) => {
+                        let full = |it: &NodeInfo| Refusal::RegionDiskFull(it.zone.clone(), local_id(it));
+                        return Err(shared
+                            .member
+                            .catalog()
+                            .node(id)
+                            .map_or(Refusal::DiskFull(id), |it| full(&it.info)));
+                    }
                     outcome => return outcome,
                 }
             }
@@ -97,17 +108,23 @@ impl Client {
     ) -> Result<Reply, Refusal> {
         let (node, Some(kind)) = (&self.tables.node, command.capacity_kind()) else { return send.await };
         let (client, enforces) = (node.partition_client(), node.meters().enforces());
-        let usage = |half_units| client.ask(location, UseCapacity { kind, half_units }, Consistency::Strong, deadline);
+        let usage = |half_units, indexes| {
+            client.ask(location, UseCapacity { kind, half_units, indexes }, Consistency::Strong, deadline)
+        };
         if enforces {
-            usage(None).await?;
+            // Only the shared table finds out which indexes a write changes, so all must have capacity.
+            let table = node.catalog().table_by_id(location.0).filter(|_| command.is_write()).cloned();
+            usage(None, table.iter().flat_map(|it| &it.global_indexes).map(|index| (index.id, 0)).collect()).await?;
         }
         let outcome = send.await;
-        let mut cost = Cost::of(command, &outcome, true);
+        let cost = Cost::of(command, &outcome, true);
         if enforces {
             // The request has taken effect, so it succeeds even if it cannot be charged.
-            _ = usage(Some(std::mem::take(&mut cost.own).halves())).await;
+            let indexes = cost.entries.iter().map(|entry| (entry.index, entry.units.halves())).collect();
+            _ = usage(Some(cost.own.halves()), indexes).await;
+        } else {
+            node.meters().count(location.0, kind, &cost);
         }
-        node.meters().count(location.0, kind, &cost);
         outcome
     }
 }

@@ -4,7 +4,11 @@ use super::{
     StrongTables, local_id, sender,
     state::{Records, Stage},
 };
-use stator_catalog::{Catalog, global_table::can_sync_settings, strong_table::Phase};
+use stator_catalog::{
+    Catalog, ReplicaStatus,
+    global_table::can_sync_settings,
+    strong_table::{Phase, StrongTable},
+};
 use stator_cluster::{NoMajority, Node};
 use stator_item::{PartitionId, RegionId};
 use stator_partition::cursors::{self, Cursor};
@@ -98,7 +102,7 @@ impl StrongTables {
                 ));
             }
         }
-        let of_tables = failed_creations(&catalog).chain(refused_settings(&catalog));
+        let of_tables = failed_creations(&catalog).chain(refused_settings(&catalog)).chain(departures(&catalog));
         warnings.into_iter().chain(of_tables.filter(|_| self.node.leads_catalog())).collect()
     }
 }
@@ -117,6 +121,25 @@ fn cluster_problems(member: &Node) -> Vec<String> {
         "no second region is reachable, so writes and strongly consistent reads of its tables fail".to_owned()
     });
     no_majority.into_iter().chain(silent).collect()
+}
+
+/// Returns a warning for each region that has left a table which the others still use.
+fn departures(catalog: &Catalog) -> impl Iterator<Item = String> {
+    let own = catalog.regions().own();
+    let is_settled = move |it: &StrongTable| {
+        matches!(it.phase, Phase::Active(_)) && own.and_then(|own| it.table_status(own)).is_none()
+    };
+    let tables = catalog.regions().strong().tables.iter().filter(move |(_, strong)| is_settled(strong));
+    tables.filter_map(|(table, strong)| Some((catalog.table_by_id(*table)?, strong))).flat_map(|(table, strong)| {
+        let gone = strong.global.replicas.values().filter(|replica| replica.status == ReplicaStatus::Gone);
+        gone.map(|replica| {
+            format!(
+                "region {} has left the strongly consistent table {}, so a table of that name there has other items. \
+                 End the table, and create it again if you need three regions. {PAGE}",
+                replica.region, table.name
+            )
+        })
+    })
 }
 
 fn refused_settings(catalog: &Catalog) -> impl Iterator<Item = String> {

@@ -385,6 +385,7 @@ impl Member {
             && self.cluster()?.first_node.is_some()
             && change_catalog(&self.tables.node, StrongTableChange::ClusterStarted(self.id).into()).await.is_err()
         {
+            node.environment().sleep(BACKOFF.min).await;
         }
         loop {
             let catalog = node.catalog();

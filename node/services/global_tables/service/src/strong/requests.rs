@@ -2,6 +2,7 @@
 
 use super::{
     REQUEST_TIMEOUT, StrongTables,
+    messages::Inspection,
     region_controller::NOT_EMPTY,
     shared_controller::Backlog,
     state::{self, RecordChange, Records, Stage},
@@ -10,7 +11,7 @@ use futures::future::join_all;
 use stator_catalog::{
     AcceleratorView, Catalog, CatalogRefusal, Change, KeySpan, ReplicaStatus, Stamp, TableDescription,
     global_table::no_replica_message,
-    strong_table::{NewRegions, Phase, StrongTableChange, only_one_replica},
+    strong_table::{NewRegions, Phase, StrongTable, StrongTableChange, only_one_replica},
 };
 use stator_cluster::{ChangeError, Deadline, NoMajority};
 use stator_commands::{Refusal, strong_tables::ListKeys};
@@ -21,8 +22,8 @@ use std::{
     time::Duration,
 };
 
-/// Interval at which a backup asks whether the replica table has caught up.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a request checks whether the replica table has caught up, or the node has joined.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the reply to a removal waits for the local catalog to show it.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -138,11 +139,7 @@ impl StrongTables {
         let catalog = self.node.fresh_catalog(self.node.deadline(REQUEST_TIMEOUT)).await;
         let catalog = catalog.ok_or("the region's catalog has no leader")?;
         let strong = catalog.regions().strong().get(table).ok_or("it is not a strongly consistent global table")?;
-        if let Some(member) = self.member(strong.cluster)
-            && let Some(shared) = member.fresh_catalog(member.deadline(REQUEST_TIMEOUT)).await
-            && let Some(Stage::Active(id)) = state::record(&shared, strong.global.group).map(|record| &record.stage)
-            && Backlog::of(&member, *id).await.is_ok()
-        {
+        if self.has_majority(strong).await {
             return Err(
                 "a second region answers, so no write need be lost: delete the table's other replicas and its \
                 witness in one UpdateTable request instead"
@@ -156,6 +153,33 @@ impl StrongTables {
         match self.node.wait_for_catalog(has_ended, self.node.deadline(6 * REQUEST_TIMEOUT)).await {
             true => Ok(()),
             false => Err("the table takes no writes yet: see `stator status`, and repeat the command".to_owned()),
+        }
+    }
+
+    /// Returns whether two regions can still commit the table's writes.
+    async fn has_majority(&self, strong: &StrongTable) -> bool {
+        let environment = self.node.environment();
+        // The node may just have started.
+        let started = async {
+            loop {
+                match self.member(strong.cluster) {
+                    Some(member) => break member,
+                    None => environment.sleep(POLL_INTERVAL).await,
+                }
+            }
+        };
+        let Some(member) = environment.timeout(REQUEST_TIMEOUT, started).await else {
+            let clusters = self.node.catalog().regions().strong().clusters.clone();
+            let regions = clusters.get(&strong.cluster).into_iter().flat_map(|cluster| cluster.regions.keys());
+            let others: Vec<_> = regions.filter(|id| **id != self.region()).map(|id| self.inspect(*id, "")).collect();
+            let is_member =
+                |found: &Result<Inspection, _>| found.as_ref().is_ok_and(|it| it.clusters.contains(&strong.cluster));
+            return join_all(others).await.iter().all(is_member);
+        };
+        let Some(shared) = member.fresh_catalog(member.deadline(REQUEST_TIMEOUT)).await else { return false };
+        match state::record(&shared, strong.global.group).map(|record| &record.stage) {
+            Some(Stage::Active(table)) => Backlog::of(&member, *table).await.is_ok(),
+            _ => false,
         }
     }
 
@@ -182,7 +206,7 @@ impl StrongTables {
             while !Backlog::of(&member, shared).await?.has_delivered(&earlier, self.region())
                 || !earlier.is_confirmed(self, &member, (self.region(), strong.global.group)).await
             {
-                environment.sleep(CATCH_UP_INTERVAL).await;
+                environment.sleep(POLL_INTERVAL).await;
             }
             Ok::<(), Refusal>(())
         };

@@ -9,7 +9,7 @@ use super::{
     state::{Records, Stage},
 };
 use stator_catalog::Catalog;
-use stator_cluster::Node;
+use stator_cluster::{Deadline, Node};
 use stator_commands::{
     Refusal,
     global_indexes::Backfill,
@@ -127,7 +127,13 @@ impl Sender {
             if !self.wait_for_changes(leader, &position, save_at).await || environment.clock.elapsed() >= save_at {
                 leader.ask(position.clone()).await?;
                 saved_at = environment.clock.elapsed();
-                self.wait_for_changes(leader, &position, saved_at + PROBE_INTERVAL).await;
+                // A region that was rolled back joins with a new node, and its replica table lacks changes.
+                let nodes = self.shared.catalog().nodes().len();
+                tokio::select! {
+                    biased;
+                    _ = self.wait_for_changes(leader, &position, saved_at + PROBE_INTERVAL) => {}
+                    true = self.shared.wait_for_catalog(|it| it.nodes().len() != nodes, Deadline(Duration::MAX)) => {}
+                }
             }
         }
         Ok(())

@@ -75,10 +75,13 @@ impl StrongTables {
         join_all(absent.map(announce).collect::<Vec<_>>()).await;
     }
 
-    /// Returns whether a cluster in which this region has no replica table will never have all three regions again.
-    /// Asks the other regions only with `may_ask`.
+    /// Returns whether a cluster in which this region has no replica table will never have all three regions again, or
+    /// is not needed. Asks the other regions only with `may_ask`.
     async fn is_abandoned(&self, id: u128, cluster: &SharedCluster, may_ask: bool) -> bool {
-        let own = self.region();
+        let (own, catalog) = (self.region(), self.node.catalog());
+        // Two regions that create their first tables at once start a cluster each. New tables use the lowest id.
+        let mut lower = catalog.regions().strong().clusters.range(..id);
+        let is_duplicate = may_ask && lower.any(|(_, other)| other.regions == cluster.regions);
         let has_left = |region: RegionId| async move {
             self.node.catalog().regions().with_id(region).is_none()
                 || may_ask && self.inspect(region, "").await.is_ok_and(|found| !found.clusters.contains(&id))
@@ -87,7 +90,7 @@ impl StrongTables {
         let left = join_all(others).await;
         // A witness has no table, but one other region may need its vote.
         let is_unused = |member: Arc<Node>| !member.catalog().section::<Records>().0.values().any(|it| it.has(own));
-        !left.contains(&false) || left.contains(&true) && self.member(id).is_some_and(is_unused)
+        !left.contains(&false) || (is_duplicate || left.contains(&true)) && self.member(id).is_some_and(is_unused)
     }
 
     /// Starts to remove the selected nodes of this region from all shared clusters. Fails if that would leave a Raft

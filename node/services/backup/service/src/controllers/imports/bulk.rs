@@ -156,6 +156,9 @@ impl BulkSink<'_> {
             Err(refusal @ (Refusal::Invalid(_) | Refusal::CollectionFull)) => {
                 Ok(PutOutcome::Refused(error_message(refusal)))
             }
+            Err(Refusal::StrongTable) => {
+                Ok(PutOutcome::Refused("Bulk operations are not supported for global tables".to_owned()))
+            }
             Err(refusal) => Err(refusal),
         }
     }
