@@ -43,7 +43,7 @@ def test_two_regions_go_on_while_each_in_turn_is_killed(regions):
         survivor = regions[at - 1]
         put(survivor, TABLE, f"without-{at}")
         assert f"before-{at}" in keys(survivor, TABLE, ConsistentRead=True)
-        wait_until(lambda: lost.name in warnings(survivor), description="a warning about the lost region")
+        wait_until(lambda: f"{lost.name} has no working voter" in warnings(survivor), description="the warning")
         lost.node.start().wait_ready()
     expected = sorted(f"{when}-{at}" for when in ("before", "without") for at in range(3))
     for region in regions:

@@ -27,9 +27,9 @@ from test_global_tables import PING_PONG_CODE
 from test_imports import start_puts
 from test_kinesis_destination import Stream
 from test_migrate import Migration, Source
-from test_strong_tables import enable_stream
+from test_strong_tables import BY_COLOUR, COLOUR, enable_stream
 from test_vector_indexes import index, numbers, vector
-from three_regions import create_table, describe, keys, linked, make_strong, put, update_regions
+from three_regions import PK, create_table, describe, keys, linked, make_strong, put, update_regions
 from workflows import Machine, chain, task
 
 pytestmark = pytest.mark.slow
@@ -159,6 +159,18 @@ def test_dax_read_returns_the_latest_write_of_another_region(regions):
             put(regions[number % 3], table, "a", v=f"value-{number}")
             for request in (dax_wire.dax_get("a"), SCAN) * 3:
                 assert f"value-{number}".encode() in ask(request)
+
+
+def test_global_index_throttles_the_writes_that_exceed_its_capacity(regions, table_name):
+    units = lambda count: {"ProvisionedThroughput": {"ReadCapacityUnits": count, "WriteCapacityUnits": count}}
+    attributes = PK["AttributeDefinitions"] + COLOUR
+    indexed = {"AttributeDefinitions": attributes, "GlobalSecondaryIndexes": [BY_COLOUR | units(1)]}
+    create_table(regions[0], table_name, BillingMode="PROVISIONED", **units(1000), **indexed)
+    make_strong(regions, table_name)
+    client = regions[1].cluster.client(attempts_max=1)
+    client.put_item(TableName=table_name, Item={"h": {"S": "a"}, "colour": {"S": "red"}, "v": LARGE})
+    with refused("ProvisionedThroughputExceededException", "global secondary indexes"):
+        client.put_item(TableName=table_name, Item={"h": {"S": "b"}, "colour": {"S": "red"}})
 
 
 def test_each_region_throttles_its_own_clients_and_follows_auto_scaling(regions, table_name):

@@ -5,9 +5,10 @@ use super::{
     state::{Records, Stage},
 };
 use stator_catalog::{
-    Catalog, ReplicaStatus,
+    Catalog, PartitionDescription, ReplicaStatus,
     global_table::can_sync_settings,
     strong_table::{Phase, StrongTable},
+    voters,
 };
 use stator_cluster::{NoMajority, Node};
 use stator_item::{PartitionId, RegionId};
@@ -84,7 +85,7 @@ impl StrongTables {
             let has_table =
                 catalog.regions().strong().tables.values().any(|it| it.cluster == cluster && !it.has_ended());
             let problems = match self.member(cluster) {
-                Some(member) => cluster_problems(&member),
+                Some(member) => cluster_problems(&member, &names),
                 None => {
                     let problem = self.problems.lock().get(&cluster).filter(|_| has_table).cloned();
                     problem.map(|problem| format!("it is no running member: {problem}")).into_iter().collect()
@@ -108,7 +109,7 @@ impl StrongTables {
 }
 
 /// Returns what is wrong with a shared cluster that has tables, as its node `member` sees it.
-fn cluster_problems(member: &Node) -> Vec<String> {
+fn cluster_problems(member: &Node, regions: &[&str]) -> Vec<String> {
     let catalog = member.catalog();
     if catalog.tables().len() == 0 {
         return Vec::new();
@@ -120,7 +121,15 @@ fn cluster_problems(member: &Node) -> Vec<String> {
     let no_majority = NoMajority::seen_by(member).map(|_| {
         "no second region is reachable, so writes and strongly consistent reads of its tables fail".to_owned()
     });
-    no_majority.into_iter().chain(silent).collect()
+    let alive = member.alive();
+    let votes_in = |partition: &PartitionDescription, region: &str| {
+        let mut live = voters(&partition.members).filter(|(_, node)| alive.contains(node));
+        live.any(|(_, node)| catalog.node(node).is_some_and(|node| node.info.zone == region))
+    };
+    let without_vote = regions.iter().filter(|region| catalog.partitions().any(|it| !votes_in(it, region)));
+    let without_vote = without_vote
+        .map(|region| format!("{region} has no working voter in some partitions, so they need both other regions"));
+    no_majority.into_iter().chain(silent).chain(without_vote).collect()
 }
 
 /// Returns a warning for each region that has left a table which the others still use.

@@ -34,6 +34,9 @@ const BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 /// Interval at which a node that waits for its cluster searches for members at new addresses.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The problem of a node that has neither failed nor begun to wait for other regions yet.
+pub(super) const STARTING: &str = "it is starting";
+
 /// What a node stores about its membership in one shared cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MemberRecord {
@@ -205,7 +208,7 @@ struct Member {
 impl Member {
     async fn run(self) {
         let (environment, mut wait) = (self.tables.node.environment(), BACKOFF.min);
-        self.tables.problems.lock().insert(self.id, "it is starting".to_owned());
+        self.tables.problems.lock().insert(self.id, STARTING.to_owned());
         while let Err(error) = self.run_once().await {
             if let MemberError::Outdated(reason) = &error {
                 tracing::warn!(

@@ -2,6 +2,7 @@
 
 use super::{
     REQUEST_TIMEOUT, StrongTables,
+    member::STARTING,
     messages::Inspection,
     region_controller::NOT_EMPTY,
     shared_controller::Backlog,
@@ -174,7 +175,10 @@ impl StrongTables {
             let others: Vec<_> = regions.filter(|id| **id != self.region()).map(|id| self.inspect(*id, "")).collect();
             let is_member =
                 |found: &Result<Inspection, _>| found.as_ref().is_ok_and(|it| it.clusters.contains(&strong.cluster));
-            return join_all(others).await.iter().all(is_member);
+            // A node that is only slow to start has a vote, so one other region would be enough.
+            let is_starting = self.problems.lock().get(&strong.cluster).is_some_and(|it| it == STARTING);
+            return join_all(others).await.iter().filter(|found| is_member(found)).count() + usize::from(is_starting)
+                >= 2;
         };
         let Some(shared) = member.fresh_catalog(member.deadline(REQUEST_TIMEOUT)).await else { return false };
         match state::record(&shared, strong.global.group).map(|record| &record.stage) {
