@@ -114,7 +114,7 @@ def latency(run):
                     run.record(sample, rate=rate)
 
 
-def compare_builds(run, phases, items, *, from_files=False, **node):
+def compare_builds(run, phases, items, *, from_files=False, prepare=lambda stator: None, **node):
     """Measures one node of each build in short turns, because the speed of a shared machine changes within seconds.
 
     All rounds of a phase, which is a list of workloads, end before the next phase begins.
@@ -122,6 +122,7 @@ def compare_builds(run, phases, items, *, from_files=False, **node):
     with ExitStack() as stack:
         builds = [stack.enter_context(servers.stator(run, build, **node)) for build in run.builds]
         for stator in builds:
+            prepare(stator)
             generator.load(run, stator, [workload for phase in phases for workload in phase], items)
             if from_files:
                 stator.restart()

@@ -35,6 +35,11 @@ class Row:
     peer: str = "baseline"
 
 
+def item_cost_rows():
+    target, operations = "ratio at most 1.02 ×", [("PutItem", "put"), ("GetItem", "get")]
+    return [Row(f"CPU time of a {name}", load, "cpu_us", "{:,.1f} µs", target, True) for name, load in operations]
+
+
 def stream_rows(workload, label):
     return [
         Row(f"{label}: rate of the first period", workload, "first_per_second", RATE),
@@ -137,10 +142,11 @@ SECTION_ROWS = {
     ),
     "item-cost": (
         "One node, a table without indexes or a stream",
-        [
-            Row(f"CPU time of a {name}", workload, "cpu_us", "{:,.1f} µs", "ratio at most 1.03 ×", has_ratio=True)
-            for name, workload in [("PutItem", "put"), ("GetItem", "get")]
-        ],
+        item_cost_rows(),
+    ),
+    "item-cost-without-regions": (
+        "The same, beside a strongly consistent table whose other two regions are down",
+        item_cost_rows(),
     ),
     "abusive-resources": (
         "GetItem at half its top rate, beside one abusive resource",

@@ -17,6 +17,13 @@ class Region:
         self.cluster = clusters.started_nodes(folder, nodes, "--region", name, *more)
         self.node = self.cluster.nodes[0]
 
+    @classmethod
+    def of(cls, cluster):
+        """Returns the region of an existing cluster."""
+        region = cls.__new__(cls)
+        region.name, region.cluster, region.node = cluster.region, cluster, cluster.nodes[0]
+        return region
+
     @property
     def address(self):
         """The peer address that nodes of other clusters connect to."""
