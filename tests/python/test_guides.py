@@ -150,5 +150,7 @@ def test_commands_mentioned_in_guides_exist(name):
     for target in re.findall(r"(?:^|`)make ([a-z-]+)", page, re.MULTILINE):
         assert f"\n{target}:" in (ROOT / "Makefile").read_text()
     for command in set(re.findall(r"`stator ([^`]+)`", text)):
-        done = subprocess.run([binary(), *command.split(), "--help"], capture_output=True, text=True)
+        # What follows `--` is another program's command line.
+        words = command.partition(" -- ")[0].split()
+        done = subprocess.run([binary(), *words, "--help"], capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
