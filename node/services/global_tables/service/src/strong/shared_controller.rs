@@ -7,6 +7,7 @@ use super::{
     messages::{Request, Response},
     state::{Record, RecordChange, Records, Stage},
 };
+use futures::future::join_all;
 use parking_lot::Mutex;
 use stator_catalog::{
     BillingSpec, Catalog, Change, KeySpan, PartitionDescription, TableDescription, TableSpec, TableStatus, voters,
@@ -31,6 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a removal waits for the replica tables that are deleted, so that their streams get the last changes too.
 const LAST_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
 const IN_FLIGHT_MAX: usize = 64;
+/// The number of partitions for which a replica table is asked at once whether it has their changes.
+const CONFIRMATIONS_MAX: usize = 32;
 
 /// What this node knows about a table since it leads the catalog.
 #[derive(Clone)]
@@ -212,21 +215,28 @@ impl Backlog {
     /// Asks a replica table whether it still has these changes, which were all delivered: its region may have been
     /// rolled back since. Starts a copy for each partition whose changes it lacks.
     pub async fn is_confirmed(&self, tables: &StrongTables, shared: &Node, (region, group): (RegionId, u128)) -> bool {
-        let mut confirmations = Vec::new();
-        for (&(partition, _), &Feed { span, last_change: up_to, .. }) in self.feeds_to(region) {
+        let confirm = |(partition, span, up_to): (PartitionId, KeySpan, SequenceNumber)| async move {
             let continuation = Continuation::After(up_to);
-            let empty =
-                Request::Changes(group, ChangeBatch { span, continuation, up_to, changes: Vec::new(), page: None });
-            confirmations.push(async move {
-                let response = tables.ask(region, empty, REQUEST_TIMEOUT).await;
-                if matches!(response, Ok(Response::Applied(Applied::Gap))) {
-                    tables.metrics.copies.inc();
-                    let (client, deadline) = (shared.partition_client(), shared.deadline(REQUEST_TIMEOUT));
-                    _ = client.ask_partition(partition, RestartCopy { region }, deadline).await;
-                }
-                matches!(response, Ok(Response::Applied(Applied::All)))
-            });
+            let empty = ChangeBatch { span, continuation, up_to, changes: Vec::new(), page: None };
+            let response = tables.ask(region, Request::Changes(group, empty), REQUEST_TIMEOUT).await;
+            if matches!(response, Ok(Response::Applied(Applied::Gap))) {
+                tables.metrics.copies.inc();
+                let (client, deadline) = (shared.partition_client(), shared.deadline(REQUEST_TIMEOUT));
+                _ = client.ask_partition(partition, RestartCopy { region }, deadline).await;
+            }
+            response.map(|response| matches!(response, Response::Applied(Applied::All)))
+        };
+        let feeds: Vec<_> = self.feeds_to(region).map(|(key, feed)| (key.0, feed.span, feed.last_change)).collect();
+        let mut is_confirmed = true;
+        for feeds in feeds.chunks(CONFIRMATIONS_MAX) {
+            let outcomes = join_all(feeds.iter().copied().map(confirm).collect::<Vec<_>>()).await;
+            for (feed, outcome) in feeds.iter().zip(outcomes) {
+                // Requests that arrive together can overload one partition each time, so repeat a failed one alone.
+                let outcome = if outcome.is_ok() { outcome } else { confirm(*feed).await };
+                let Ok(has_changes) = outcome else { return false };
+                is_confirmed &= has_changes;
+            }
         }
-        !futures::future::join_all(confirmations).await.contains(&false)
+        is_confirmed
     }
 }
