@@ -104,6 +104,7 @@ def test_experiment_with_more_clients_than_open_files_is_refused(chaos):
     assert "3:20: workload.clients: 900 clients need 3212 open files" in chaos.finish(process, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("presses", [1, 2])
 def test_ctrl_c_ends_an_experiment_and_leaves_nothing_behind(chaos, presses):
     # The second Ctrl-C comes while the command that heals is still running.
@@ -130,6 +131,14 @@ def test_failing_command_makes_the_result_unknown_and_shows_its_output(chaos):
     fault = "{ kind = 'command', at = '0s', inject = 'echo no such $((6 * 7)); exit 9' }"
     printed = chaos.run_file(f"title = 't'\nduration = '1s'\ncluster.nodes = 1\nfault = [{fault}]", status=3)
     assert "exit status: 9" in printed and "no such 42" in printed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "is_crash"), [("TERM", False), ("USR2", True)])
+def test_end_of_a_node_during_a_command_is_a_finding_unless_a_usual_signal_explains_it(chaos, name, is_crash):
+    fault = f"{{ kind = 'command', at = '1s', inject = 'kill -{name} ${{CHAOS_PIDS%% *}}' }}"
+    printed = chaos.run_file(f"title = 't'\nduration = '5s'\nfault = [{fault}]", status=4 if is_crash else 0)
+    assert ("node 1 ended by itself" in printed) == is_crash
 
 
 @pytest.mark.slow

@@ -19,8 +19,8 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of pages in one paginated read.
-const PAGES_MAX: usize = 1_000;
+/// A paginated read fails after this many pages without a new item. The others are not limited, because the table is.
+const PAGES_WITHOUT_PROGRESS_MAX: usize = 1_000;
 
 /// The consistency level of reads that are served from the in-memory read cache (accelerator).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -137,12 +137,14 @@ impl Session {
             PageSource::Index { .. } => Consistency::Eventual,
             PageSource::Scan | PageSource::Query { .. } => Consistency::Strong,
         };
-        let (mut found, mut after) = (BTreeSet::new(), None);
-        for _ in 0..PAGES_MAX {
+        let (mut found, mut after, mut without_progress) = (BTreeSet::new(), None, 0);
+        while without_progress < PAGES_WITHOUT_PROGRESS_MAX {
             let (table, of) = (table.to_owned(), of.clone());
             match self.call(Operation::Page { table, of, consistency, limit: None, after }).await? {
                 Answer::Page { items, next } => {
+                    let before = found.len();
                     found.extend(items);
+                    without_progress += usize::from(found.len() == before);
                     after = next;
                 }
                 other => return Err(Failure::Unknown(format!("expected a page, got {other:?}"))),
@@ -151,7 +153,7 @@ impl Session {
                 return Ok(found);
             }
         }
-        Err(Failure::Unknown(format!("{of:?} did not finish within the page limit")))
+        Err(Failure::Unknown(format!("{of:?} returned {PAGES_WITHOUT_PROGRESS_MAX} pages without a new item")))
     }
 
     pub fn below(&self, end: u64) -> u64 {
@@ -240,4 +242,55 @@ pub async fn create_tables(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::{Context, Poll, Waker};
+
+    /// A table with one item on each page. Its pages never end if `items` is `None`, and then all have the same item.
+    struct Pages {
+        items: Option<i64>,
+    }
+
+    impl Client for Pages {
+        fn call(&self, operation: Operation) -> BoxFuture<'_, Outcome> {
+            let Operation::Page { after, .. } = operation else { panic!("expected the read of a page") };
+            let last = after.and_then(|key| key["n"].number()).filter(|_| self.items.is_some());
+            let number = last.unwrap_or(0) + 1;
+            let item: Item = [("n".to_owned(), number.into())].into();
+            let next = (self.items != Some(number)).then(|| item.clone());
+            Box::pin(async { Ok(Answer::Page { items: vec![item], next }) })
+        }
+    }
+
+    impl ClientContext for Pages {
+        fn random_below(&self, _: u64) -> u64 {
+            0
+        }
+
+        fn now_us(&self) -> u64 {
+            0
+        }
+
+        fn wall_s(&self) -> i64 {
+            0
+        }
+
+        fn sleep(&self, _: Duration) -> BoxFuture<'_, ()> {
+            Box::pin(async {})
+        }
+    }
+
+    #[test]
+    fn read_of_all_pages_fails_only_if_they_bring_no_new_items() {
+        for (items, expected) in [(Some(3_000), Some(3_000)), (None, None)] {
+            let pages = Arc::new(Pages { items });
+            let session = Session { number: 0, client: pages.clone(), context: pages, history: Arc::default() };
+            let read = std::pin::pin!(session.read_pages("t", PageSource::Scan));
+            let found = read.poll(&mut Context::from_waker(Waker::noop()));
+            assert_eq!(found.map(|found| found.ok().map(|items| items.len())), Poll::Ready(expected));
+        }
+    }
 }

@@ -278,7 +278,7 @@ fn without_service_us(requests: &[Request], end_us: u64) -> Option<u64> {
     Some(total_us)
 }
 
-/// Returns the series that have at least one value. A request counts in the second in which it ended.
+/// A request counts in the second in which it ended.
 fn series(requests: &[Request], conflicts: &Conflicts, seconds: usize) -> Vec<Series> {
     let mut by_second: Vec<Vec<Request>> = vec![Vec::new(); seconds];
     for request in requests {
@@ -300,8 +300,7 @@ fn series(requests: &[Request], conflicts: &Conflicts, seconds: usize) -> Vec<Se
         ("staleness-ms", "Staleness of reads: highest (ms)", false, staleness),
         ("conflicts", "Conflicts per second", false, conflicts),
     ];
-    let all = all.into_iter().filter(|(.., values)| values.iter().any(Option::is_some));
-    all.map(|(name, title, is_logarithmic, values)| Series { name, title, is_logarithmic, values }).collect()
+    all.map(|(name, title, is_logarithmic, values)| Series { name, title, is_logarithmic, values }).into()
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use crate::{
     error::Error,
     report::{STYLE, class, escape},
 };
-use stator_experiment::Experiment;
-use std::{fs, path::Path};
+use stator_experiment::{Experiment, RUNS_MAX};
+use std::{fs, io::ErrorKind, path::Path};
 
 const DEFINITIONS: &str = "Latencies are those of successful requests. <b>Time without service</b> is the time in \
     which some write of a site's clients was waiting that failed or took over a second. A read is <b>stale</b> by the \
@@ -138,11 +138,20 @@ pub fn write(out: &Path, experiment: &Experiment, file: &str, command: &str, run
         let path = out.join(name);
         fs::write(&path, text).map_err(Error::io(format!("write {}", path.display())))
     };
+    // What an earlier experiment left in the folder would pass for a result of this one.
+    let remove = |name: &str| match fs::remove_file(out.join(name)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        outcome => outcome.map_err(Error::io(format!("remove {}", out.join(name).display()))),
+    };
+    (runs.len() + 1..=RUNS_MAX).try_for_each(|number| remove(&format!("run-{number}.html")))?;
     write("summary.csv", &csv(summary(runs)))?;
     write("seconds.csv", &seconds_csv(runs))?;
     write("requests.csv", &requests_csv(runs))?;
     let plots = plots::all(experiment.varied.as_deref(), runs).map_err(Error::io("draw a plot"))?;
-    plots.iter().try_for_each(|(name, svg)| write(&format!("{name}.svg"), svg))?;
+    for (name, svg) in &plots {
+        let name = format!("{name}.svg");
+        svg.as_ref().map_or_else(|| remove(&name), |svg| write(&name, svg))?;
+    }
 
     let settings = &experiment.runs[0].settings;
     let (title, description) = (escape(&settings.title), escape(&settings.description));
@@ -157,8 +166,8 @@ pub fn write(out: &Path, experiment: &Experiment, file: &str, command: &str, run
     };
     let warnings: String =
         warnings(runs).map(|text| ["<p class=\"unknown\">", &escape(&text), "</p>\n"].concat()).collect();
-    let plots: String =
-        plots.iter().map(|(_, svg)| svg.replacen("xmlns=\"http://www.w3.org/2000/svg\"", "", 1)).collect();
+    let plots = plots.iter().filter_map(|(_, svg)| svg.as_ref());
+    let plots: String = plots.map(|svg| svg.replacen("xmlns=\"http://www.w3.org/2000/svg\"", "", 1)).collect();
     let row = |(at, cells): (usize, Vec<String>)| {
         let tag = if at == 0 { "th" } else { "td" };
         let numbers = cells[1..].iter().map(|cell| format!("<{tag} class=\"number\">{}</{tag}>", escape(cell)));
@@ -205,6 +214,15 @@ mod tests {
         let runs = [first, run("x", &[("a", 12.34), ("b", 0.0), ("c", 7.0)], Vec::new())];
         let expected = "Measure,\"[1, \"\"a\"\"]\",x\r\na,1.23,12.3\r\nb,,0\r\nc,1235,7\r\nChecks,valid,valid\r\n";
         assert_eq!(csv(summary(&runs)), expected);
+    }
+
+    #[test]
+    fn write_into_a_used_folder_removes_only_the_results_that_it_does_not_replace() {
+        let experiment = Experiment::parse("title = 't'\nduration = '1s'", |_| Ok(())).expect("valid");
+        let (out, names) = (tempfile::tempdir().expect("writable"), ["write-ms.svg", "run-2.html", "mine.svg"]);
+        names.iter().for_each(|name| fs::write(out.path().join(name), "").expect("writable"));
+        write(out.path(), &experiment, "", "", &[run("a", &[], vec![None])]).expect("writable");
+        assert_eq!(names.map(|name| out.path().join(name).exists()), [false, false, true]);
     }
 
     #[test]

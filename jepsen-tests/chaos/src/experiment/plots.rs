@@ -36,8 +36,8 @@ const COLORS: [RGBColor; RUNS_MAX] = [
 ];
 const INK: RGBColor = RGBColor(40, 44, 50);
 
-/// Returns each plot that has data, with the name of its file.
-pub fn all(varied: Option<&str>, runs: &[Measured]) -> io::Result<Vec<(&'static str, String)>> {
+/// Returns the file name of each plot, with its SVG if it has data.
+pub fn all(varied: Option<&str>, runs: &[Measured]) -> io::Result<Vec<(&'static str, Option<String>)>> {
     let canvas = Canvas { varied, runs };
     let (summary, mut plots) = (lines(runs), Vec::new());
     let bars: [(_, _, Vec<String>); 3] = [
@@ -53,16 +53,16 @@ pub fn all(varied: Option<&str>, runs: &[Measured]) -> io::Result<Vec<(&'static 
         let is_split = |line: &Line| summary.iter().any(|other| other.measure == line.measure && other.site.is_some());
         let chosen = summary.iter().filter(|line| measures.contains(&line.measure));
         let chosen: Vec<&Line> = chosen.filter(|line| line.site.is_some() || !is_split(line)).collect();
-        if !chosen.is_empty() {
-            let height = chosen.len() as i32 * (runs.len() as i32 * BAR_HEIGHT + BAR_GAP);
-            plots.push((name, canvas.render(title, height, |area| draw_bars(area, &chosen))?));
-        }
+        let height = chosen.len() as i32 * (runs.len() as i32 * BAR_HEIGHT + BAR_GAP);
+        let render = || canvas.render(title, height, |area| draw_bars(area, &chosen));
+        plots.push((name, (!chosen.is_empty()).then(render).transpose()?));
     }
-    for series in runs.iter().flat_map(|run| &run.series) {
-        if plots.iter().all(|(name, _)| *name != series.name) {
-            let height = PLOT_HEIGHT + FAULT_HEIGHT * fault_rows(&runs[0].faults).iter().max().map_or(0, |row| row + 1);
-            plots.push((series.name, canvas.render(series.title, height, |area| draw_lines(area, runs, series))?));
-        }
+    let height = PLOT_HEIGHT + FAULT_HEIGHT * fault_rows(&runs[0].faults).iter().max().map_or(0, |row| row + 1);
+    for series in &runs[0].series {
+        let of_all_runs = runs.iter().flat_map(|run| &run.series).filter(|other| other.name == series.name);
+        let has_data = of_all_runs.flat_map(|other| &other.values).any(Option::is_some);
+        let render = || canvas.render(series.title, height, |area| draw_lines(area, runs, series));
+        plots.push((series.name, has_data.then(render).transpose()?));
     }
     Ok(plots)
 }

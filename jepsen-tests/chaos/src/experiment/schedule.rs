@@ -14,6 +14,8 @@ use stator_experiment::{Consistency, Fault, FaultKind, NodeId, Settings};
 use stator_launcher::Signal;
 use std::{
     collections::BTreeMap,
+    os::unix::process::ExitStatusExt,
+    process::ExitStatus,
     time::{Duration, Instant},
 };
 
@@ -207,12 +209,12 @@ impl<'a> Schedule<'a> {
             active.delayed_chunks += stats.delayed_chunks;
         }
         // A command of the user may have ended a node on purpose.
-        if self.settings.faults.iter().any(|fault| fault.kind == FaultKind::Command) {
-            return;
-        }
+        let has_commands = self.settings.faults.iter().any(|fault| fault.kind == FaultKind::Command);
         for id in self.settings.nodes() {
             let process = &mut self.node(id).process;
-            let Some(status) = process.exit_status() else { continue };
+            let Some(status) = process.exit_status().filter(|status| !has_commands || is_crash(*status)) else {
+                continue;
+            };
             let log = process.log_tail(LOG_TAIL_LINES);
             let finding = format!("node {} ended by itself with {status}; last log lines:\n{log}", id.index + 1);
             self.findings.push(self.clusters[id.region].with_region(finding));
@@ -240,6 +242,13 @@ impl<'a> Schedule<'a> {
     fn now_us(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
+}
+
+/// Returns whether `kill` with a usual signal cannot explain an exit. A shell reports a signal as 128 plus its number.
+fn is_crash(status: ExitStatus) -> bool {
+    let signal = status.signal().or_else(|| status.code().map(|code| code - 128));
+    let usual = [Signal::HUP, Signal::INT, Signal::KILL, Signal::TERM];
+    !status.success() && !usual.iter().any(|usual| signal == Some(usual.as_raw()))
 }
 
 /// Describes a fault in a few words, such as `slow eu-west-1 300ms`.
