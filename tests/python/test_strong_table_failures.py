@@ -72,6 +72,7 @@ def test_last_region_serves_only_eventual_reads_until_it_detaches_the_table(regi
     wait_until(lambda: not any((home.node.data / "shared").iterdir()), description="the deletion of the shared data")
 
 
+@pytest.mark.slow
 def test_creation_is_refused_while_a_region_is_down(regions):
     regions[2].node.kill()
     with refused("ValidationException", f"Region {regions[2].name} does not answer"):
@@ -108,6 +109,7 @@ def delete_others(region, others):
     wait_until(has_ended, 120, "the end of the table")
 
 
+@pytest.mark.slow
 def test_rolled_back_region_that_deletes_the_others_keeps_every_write(regions, tmp_path):
     roll_back(regions, tmp_path)
     delete_others(regions[1], regions[::2])

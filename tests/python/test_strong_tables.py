@@ -127,6 +127,7 @@ def test_operations_that_dynamodb_forbids_are_refused(regions, clients, table):
     assert keys(regions[0], table, ConsistentRead=True) == []
 
 
+@pytest.mark.slow
 def test_deleting_the_other_regions_leaves_an_ordinary_table_with_all_items(regions, clients, table_name):
     home, replica, witness = regions
     create_table(home, table_name)
@@ -164,6 +165,7 @@ def stream_records(region, table):
     return found
 
 
+@pytest.mark.slow
 def test_indexes_and_streams_of_all_regions_get_every_change_across_splits(regions, clients, table_name):
     attributes = PK["AttributeDefinitions"] + COLOUR
     create_table(regions[0], table_name, AttributeDefinitions=attributes, GlobalSecondaryIndexes=[BY_COLOUR])
@@ -192,6 +194,7 @@ def test_indexes_and_streams_of_all_regions_get_every_change_across_splits(regio
         wait_until(lambda: keys(region, table_name, IndexName="by-colour") == names[1:], description="the index")
 
 
+@pytest.mark.slow
 def test_index_added_in_one_region_appears_in_all(regions, clients, table):
     put(regions[0], table, "a", colour="red")
     clients[2].update_table(
@@ -203,6 +206,7 @@ def test_index_added_in_one_region_appears_in_all(regions, clients, table):
         assert keys(region, table, IndexName="by-colour") == ["a"]
 
 
+@pytest.mark.slow
 def test_trigger_sees_the_writes_of_other_regions(regions, table_name):
     create_table(regions[0], table_name)
     make_strong(regions, table_name)
@@ -227,6 +231,7 @@ def test_trigger_sees_the_writes_of_other_regions(regions, table_name):
     wait_until(lambda: keys(regions[1], table_name + "-seen") == expected, 90, "the function's writes")
 
 
+@pytest.mark.slow
 def test_backup_has_a_write_that_another_region_has_just_acknowledged(regions, clients, table):
     put(regions[0], table, "a")
     arn = clients[2].create_backup(TableName=table, BackupName="now")["BackupDetails"]["BackupArn"]
