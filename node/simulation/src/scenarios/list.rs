@@ -183,6 +183,8 @@ scenarios! {
     STRONG_LOST_DATA = "strong-lost-data", crate::regions::strong::scenarios::lost_data;
     /// Two of three regions are lost, and the last one detaches its replica.
     STRONG_DETACH = "strong-detach", crate::regions::strong::scenarios::detach;
+    /// A strongly consistent global table ends while the queues of its partitions hold only one command.
+    STRONG_SHORT_QUEUE = "strong-short-queue", crate::regions::strong::scenarios::short_queue;
     /// A leader shuts down gracefully just after all other nodes have started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a quiescent Raft group transfers its leadership, and the successor's vote requests are lost.

@@ -1,12 +1,12 @@
 //! Scenarios with a strongly consistent global table. The first region has three nodes, and the others one each.
 
-use super::{NAMES, StrongTable};
+use super::{NAMES, PARTITIONS_MAX, StrongTable};
 use crate::{
     client::{POLL_INTERVAL, POLLS_MAX, ask, retry_until_ok},
     faults::heal,
     regions::{Regions, run_with_settings},
     run::check_workload,
-    scenarios::ScenarioResult,
+    scenarios::{ScenarioResult, consumers::with_partitions},
     world::Rng,
 };
 use futures::FutureExt;
@@ -23,9 +23,17 @@ use tokio::time::{Instant, sleep};
 /// The time within which two regions must take writes again after the loss of the third.
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
 
-/// Runs `scenario` with an ordinary table, and then checks the history of its workload.
 fn run(seed: u64, scenario: impl AsyncFnOnce(&mut StrongTable) -> Result<(), String>) -> ScenarioResult {
-    run_with_settings(seed, &AllSettings::default(), async |regions| {
+    run_with(seed, &AllSettings::default(), scenario)
+}
+
+/// Runs `scenario` with an ordinary table, and then checks the history of its workload.
+fn run_with(
+    seed: u64,
+    settings: &AllSettings,
+    scenario: impl AsyncFnOnce(&mut StrongTable) -> Result<(), String>,
+) -> ScenarioResult {
+    run_with_settings(seed, settings, async |regions| {
         let regions = Regions { clusters: regions.clusters.clone(), links: regions.links.clone() };
         let context = regions.clusters[0].world.clone();
         let mut table = StrongTable::new(regions, Rng::new(seed), context);
@@ -205,5 +213,23 @@ pub fn detach(seed: u64) -> ScenarioResult {
             true => Ok(()),
             false => Err("the last region has lost items".to_owned()),
         }
+    })
+}
+
+/// The table ends while each replica table has one partition with a queue of one command, and the shared table has
+/// several. So the requests for all shared partitions do not fit into that queue together.
+pub fn short_queue(seed: u64) -> ScenarioResult {
+    let mut settings = with_partitions(1);
+    settings.replica.mailbox_commands_max = 1;
+    run_with(seed, &settings, async |table| {
+        table.make_strong().await?;
+        let mut polls = 0..POLLS_MAX;
+        while table.shared_partitions().is_none_or(|(_, partitions)| partitions.len() < PARTITIONS_MAX) {
+            polls.next().ok_or_else(|| format!("the shared table did not split{}", table.state()))?;
+            table.split();
+            sleep(POLL_INTERVAL).await;
+        }
+        table.with_clients(async { Ok(()) }).await?;
+        table.check(true).await
     })
 }
