@@ -1,5 +1,6 @@
 //! A cluster of simulated nodes, which run Stator's production code on a simulated network and simulated disks.
 
+mod fault_rules;
 mod identity;
 pub mod rebuild;
 pub mod shared;
@@ -26,6 +27,7 @@ use stator_catalog::{Catalog, Change, FIRST_NODE, NodeState, Outcome};
 use stator_cluster::{Node, NodeDeps};
 use stator_dynamodb_service::handler::DynamoDbEndpoint;
 use stator_environment::{DiskError, Environment};
+use stator_faults_service::admin::FaultCalls;
 use stator_global_tables_service::{Links, strong::StrongTables};
 use stator_item::{NodeId, RegionId};
 use std::{
@@ -66,6 +68,7 @@ struct RunningNode {
     links: Arc<Links>,
     gateway: DynamoDbEndpoint,
     job_metrics: Arc<Registry>,
+    fault_calls: Option<FaultCalls>,
 }
 
 /// A cluster's region, and its network links to other regions.

@@ -4,7 +4,11 @@ use parking_lot::Mutex;
 use stator_environment::{Clock, Environment, Random};
 use stator_item::NodeId;
 use stator_workloads::Delivery;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::{
     runtime::{Builder, RngSeed, Runtime},
     time::Instant,
@@ -63,6 +67,8 @@ pub struct World {
     pub(crate) invocations: Mutex<BTreeMap<String, Vec<String>>>,
     /// The lines of the imports' error logs, by log stream.
     pub(crate) error_logs: Mutex<BTreeMap<String, Vec<String>>>,
+    /// Whether nodes start as with `--allow-faults`.
+    pub(crate) allows_faults: AtomicBool,
 }
 
 impl World {
@@ -78,6 +84,7 @@ impl World {
             calls: Mutex::default(),
             invocations: Mutex::default(),
             error_logs: Mutex::default(),
+            allows_faults: AtomicBool::new(false),
         })
     }
 

@@ -11,10 +11,11 @@ use stator_backup_service::Archive;
 use stator_cluster::{Node, NodeDeps, PartitionClient};
 use stator_dax_service::{Accelerator, RequestSource};
 use stator_dynamodb_service::handler::DynamoDbEndpoint;
+use stator_faults_service::{Faults, admin::FaultCalls};
 use stator_gateway::{Authentication, GatewayDeps, Probes};
 use stator_global_tables_service::{Links, strong};
 use stator_step_functions_model::expressions::jsonata::InProcess;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 /// Starts a node with its background jobs, cache and gateway.
 pub(super) async fn start(
@@ -40,6 +41,8 @@ pub(super) async fn start(
     );
     let archive = stores.open(id, &node);
     links.strong_tables().into_iter().for_each(|tables| _ = archive.strong_tables.set(tables.clone()));
+    let faults = world.allows_faults.load(Ordering::Relaxed).then(|| Faults::start(&node, &mut job_metrics));
+    let fault_calls = faults.is_some().then(|| FaultCalls::start(&node, network.clone(), faults.clone()));
     let functions = Arc::new(Functions::new(world, &node, archive.buckets.clone()));
     let backends = JobBackends {
         partition_client: stator_global_tables_service::with_strong_tables(&links, node.partition_client()),
@@ -49,7 +52,7 @@ pub(super) async fn start(
         jsonata: Arc::new(InProcess),
         archive: archive.clone(),
         acme: None,
-        faults: None,
+        faults,
         is_simulated: true,
     };
     let workflows = stator_assembly::start(&node, settings, backends, &mut job_metrics);
@@ -58,7 +61,7 @@ pub(super) async fn start(
         Accelerator::start(&node, &network, stator_dax_service::Settings::default(), &mut Registry::default());
     let gateway =
         gateway_of(&node, accelerator.partition_client(RequestSource::Http), Some((links.clone(), archive, workflows)));
-    Ok(RunningNode { node, links, gateway, job_metrics: Arc::new(job_metrics) })
+    Ok(RunningNode { node, links, gateway, job_metrics: Arc::new(job_metrics), fault_calls })
 }
 
 /// Creates a node's API gateway, which sends its reads and writes to the partitions through the given client.

@@ -2,6 +2,7 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod divergence;
+pub(crate) mod rules;
 pub(crate) mod splits;
 pub(crate) mod two_regions;
 

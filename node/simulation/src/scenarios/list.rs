@@ -100,6 +100,8 @@ scenarios! {
     REGION_CANNOT_APPLY = "region-cannot-apply", crate::regions::faults::cannot_apply;
     /// One cross-region replication message has more items for a partition than the partition's command queue can hold.
     REGION_QUEUE_OVERFLOW = "region-queue-overflow", crate::regions::faults::queue_overflow;
+    /// Fault rules delay an index and pause the replication to one region. Both must catch up afterwards.
+    DELAYED_CONSUMERS = "delayed-consumers", crate::regions::faults::rules::delayed_consumers;
     /// A table gets replicas while it is written and nodes crash. Later it is recreated while one replica still has
     /// unsent writes for the old table.
     REGION_TABLE_RECREATED = "region-table-recreated", crate::regions::faults::table_recreated;
@@ -271,6 +273,8 @@ scenarios! {
     /// The leader that runs a trigger loses power shortly after a function call, on a table with little load. No record
     /// may be delivered twice.
     IDLE_TRIGGER_CRASH = "idle-trigger-crash", triggers::idle_trigger_crash;
+    /// A fault rule repeats a trigger's second batch. The function must get nothing else twice or out of order.
+    REPEATED_BATCH = "repeated-batch", triggers::repeated_batch;
     /// Functions fail permanently, and the leader crashes while it notifies their on-failure destinations.
     DISCARDED_RECORDS = "discarded-records", triggers::discarded_records;
     /// Kinesis records exhaust their retries or get too old, and are reported to queues, which are purged or deleted.

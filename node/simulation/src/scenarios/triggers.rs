@@ -28,6 +28,7 @@ use stator_dynamodb_model::api::Operation;
 use stator_lambda_model::state::{
     Destination, EventSource, LambdaCatalog, MappingChange, MappingSettings, MappingState,
 };
+use stator_proto::faults::Rule;
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 use tokio::time::sleep;
 
@@ -132,6 +133,22 @@ pub(super) fn idle_trigger_crash(seed: u64) -> ScenarioResult {
             received(ctx, HEALTHY, next).await,
             (0..=next).collect(),
         ));
+        result
+    })
+}
+
+pub(super) fn repeated_batch(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;
+        create_mapping(ctx, 1, StartingPosition::TrimHorizon, calling(HEALTHY)).await;
+        let rule = Rule { kind: "repeated-batch".to_owned(), nth: Some(2), ..Rule::default() };
+        ctx.cluster.restart_with_fault_rules(vec![rule]).await.expect("the rule is valid");
+        for value in 0..3 {
+            write(ctx, value..value + 1).await;
+            received(ctx, HEALTHY, value).await;
+        }
+        result.record(check_eq("values received by the function", received(ctx, HEALTHY, 2).await, vec![0, 1, 1, 2]));
         result
     })
 }
