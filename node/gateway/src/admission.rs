@@ -4,6 +4,7 @@
 use crate::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 use stator_aws::Error;
+use stator_environment::Share;
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
@@ -88,7 +89,8 @@ impl Drop for Reservation {
 
 /// A slot for one request or connection in a budget. A gauge tracks how many permits are held.
 pub struct Permit {
-    _reservation: Reservation,
+    _reservation: Option<Reservation>,
+    _share: Option<Share>,
     _counted: Counted,
 }
 
@@ -96,7 +98,16 @@ impl Permit {
     /// Takes a permit from the budget, or returns `None` if all permits are in use.
     pub fn acquire(budget: &Arc<Budget>, gauge: &Gauge) -> Option<Permit> {
         let mut reservation = Reservation::empty(budget);
-        reservation.grow(1).then(|| Permit { _reservation: reservation, _counted: Counted::new(gauge) })
+        reservation.grow(1).then(|| Permit {
+            _reservation: Some(reservation),
+            _share: None,
+            _counted: Counted::new(gauge),
+        })
+    }
+
+    /// Returns a permit for a slot of a fair pool.
+    pub(crate) fn of_share(share: Share, gauge: &Gauge) -> Permit {
+        Permit { _reservation: None, _share: Some(share), _counted: Counted::new(gauge) }
     }
 }
 

@@ -87,7 +87,7 @@ impl<'a, H: Handler> AuditGuard<'a, H> {
     fn event(&self) -> Option<Event> {
         let (call, gateway) = (self.call, self.call.gateway);
         let (body, sender) = match &call.received.outcome {
-            Ok(admitted) => (&*admitted.body.bytes, &admitted.sender),
+            Ok(admitted) => (&*admitted.body.bytes, admitted.effective_sender()),
             Err(error) => return self.unauthenticated_event(error),
         };
         if self.category == Category::Monitoring && !is_access_denied(self.error.as_deref()) {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use principals::Principals;
 use stator_aws::{
     Error,
-    sigv4::{self, Caller, Credential, Keyring, SignedRequest, SigningKey, SigningKeyCache, SigningRegion},
+    sigv4::{self, Caller, Credential, Keyring, SignedRequest, SigningKey, SigningKeyCache, SigningRegion, s3},
 };
 use stator_cluster::Tables;
 use stator_environment::Clock;
@@ -87,15 +87,7 @@ impl Authenticator {
         if self.authentication == Authentication::Anyone {
             return Vec::new();
         }
-        let mut headers: Vec<(&str, &[u8])> = Vec::with_capacity(head.headers.len() + 1);
-        headers.extend(head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
-        // HTTP/2 carries the host in `:authority` instead of a `Host` header.
-        if !head.headers.contains_key(http::header::HOST)
-            && let Some(authority) = head.uri.authority()
-        {
-            headers.push(("host", authority.as_str().as_bytes()));
-        }
-        headers
+        all_headers(head)
     }
 
     /// Returns the credential that the request claims, or `None` if authentication is disabled. Checks everything
@@ -140,6 +132,40 @@ impl Authenticator {
             cache.set(headers, &signed.principal);
         }
         Ok(sender)
+    }
+
+    /// Authenticates a request from its head, by S3's rules. Returns the sender, whether it has shown that it holds a
+    /// secret key, and the decoder that must verify the body. A request without a signature is [`Sender::Unsigned`].
+    pub(crate) fn verify_head(
+        &self,
+        head: &request::Parts,
+        bucket_in_host: Option<&str>,
+    ) -> Result<(Sender, bool, s3::PayloadDecoder), Error> {
+        let (headers, lookup) = (all_headers(head), Lookup::new(self));
+        let (request, now) = (without_body(head, &headers), lookup.now());
+        let unsigned = |sender, has_key| Ok((sender, has_key, s3::unsigned_decoder(&request)?));
+        // A preflight has the URL of the request that follows it, whose signature is for another method.
+        if head.method == http::Method::OPTIONS {
+            return unsigned(if self.is_enabled() { Sender::Unsigned } else { Sender::Anyone }, false);
+        }
+        if !self.is_enabled() {
+            s3::check_expiry(request.query, now.ms)?;
+            return unsigned(Sender::Anyone, true);
+        }
+        match s3::verify_head(&request, bucket_in_host, &lookup, now) {
+            Ok(s3::VerifiedHead { caller, is_presigned, decoder }) => {
+                Ok((self.current_sender(caller, lookup.into_principal()?, now.ms)?, !is_presigned, decoder))
+            }
+            Err(Error::MissingAuthenticationToken) => unsigned(Sender::Unsigned, false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the signer of a POST form's policy.
+    pub(crate) fn verify_form(&self, signature: &s3::FormSignature<'_>) -> Result<Sender, Error> {
+        let lookup = Lookup::new(self);
+        let (caller, now_ms) = (signature.verify(&lookup)?, lookup.now_ms);
+        self.current_sender(caller, lookup.into_principal()?, now_ms)
     }
 
     /// Authenticates a connection of a protocol that signs once per connection. Pass the result to
@@ -191,7 +217,19 @@ impl Authenticator {
     }
 }
 
-fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]) -> SignedRequest<'h> {
+pub(crate) fn all_headers(head: &request::Parts) -> Vec<(&str, &[u8])> {
+    let mut headers: Vec<(&str, &[u8])> = Vec::with_capacity(head.headers.len() + 1);
+    headers.extend(head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
+    // HTTP/2 carries the host in `:authority` instead of a `Host` header.
+    if !head.headers.contains_key(http::header::HOST)
+        && let Some(authority) = head.uri.authority()
+    {
+        headers.push(("host", authority.as_str().as_bytes()));
+    }
+    headers
+}
+
+pub(crate) fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]) -> SignedRequest<'h> {
     SignedRequest {
         method: head.method.as_str(),
         path: head.uri.path(),

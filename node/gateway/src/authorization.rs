@@ -63,6 +63,22 @@ struct Denied {
     message: String,
 }
 
+/// Returns the denial of an unsigned request, or `None` if the resource's policy allows the action for everybody.
+fn evaluate_anonymous(
+    call: &Call<'_>,
+    action: Action<'_>,
+    resource: &dyn Resource,
+    context: &dyn Context,
+) -> Result<Option<Denied>, Error> {
+    let (catalog, owner) = (call.gateway.tables.catalog(), call.gateway.owner()?);
+    let (caller, arn) = (Caller::anonymous(&owner.account_id), resource.arn(&owner));
+    let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: false };
+    let request = call.policy_request(&caller, action, &arn, &owner, &context);
+    let decision = decide(&request, &Permissions::default(), resource.policy(&catalog).map(ResourcePolicy::parsed));
+    // The usual message would tell a stranger whether the resource has a policy.
+    Ok(decision.is_err().then(|| Denied { arn, message: "Access Denied".to_owned() }))
+}
+
 impl Call<'_> {
     /// Decides whether the caller may perform `action` on `resource`.
     ///
@@ -182,6 +198,17 @@ impl Call<'_> {
         Ok(Allowed(()))
     }
 
+    /// Admits any caller, signed or not, to an operation that IAM does not govern, such as a sign-in to a user pool.
+    /// The operation checks its own credentials. `tests/python/test_architecture.py` lists the callers.
+    ///
+    /// # Errors
+    /// The error with which the request was rejected.
+    pub fn allow_anyone(&self) -> Result<Allowed, Error> {
+        self.admitted()?;
+        self.is_decided.store(true, Ordering::Relaxed);
+        Ok(Allowed(()))
+    }
+
     /// Returns whether the caller would be denied `action` on the resource `arn` if it had `policy`, which is not
     /// stored yet.
     pub fn would_be_denied(
@@ -289,7 +316,7 @@ impl Call<'_> {
     pub async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
         let gateway = self.gateway;
         let catalog = gateway.tables.fresh(gateway.request_deadline()).await.ok_or_else(Error::unavailable)?;
-        let sender = gateway.authenticator.refresh(&self.admitted()?.sender)?;
+        let sender = gateway.authenticator.refresh(self.admitted()?.effective_sender())?;
         self.refreshed_sender.get_or_init(|| Box::new(sender));
         Ok(catalog)
     }
@@ -297,7 +324,7 @@ impl Call<'_> {
     fn sender(&self) -> Result<&Sender, Error> {
         match self.refreshed_sender.get() {
             Some(sender) => Ok(sender.as_ref()),
-            None => Ok(&self.admitted()?.sender),
+            None => Ok(self.admitted()?.effective_sender()),
         }
     }
 
@@ -317,6 +344,9 @@ impl Call<'_> {
         resource: &dyn Resource,
         context: &dyn Context,
     ) -> Result<Option<Denied>, Error> {
+        if self.is_unsigned() && self.admitted()?.object.is_some() {
+            return evaluate_anonymous(self, action, resource, context);
+        }
         let Some(Principal { identity, is_root, owner, decisions, .. }) = self.signer()? else { return Ok(None) };
         let catalog = self.gateway.tables.catalog();
         let stored = resource.policy(&catalog);

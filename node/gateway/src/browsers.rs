@@ -62,11 +62,17 @@ impl BrowserPolicy {
         }
     }
 
-    /// Checks the request's `Origin` and `Host`. `now` returns monotonic time, used to rate-limit warnings.
-    pub fn check(&self, head: &request::Parts, now: impl FnOnce() -> Duration) -> Verdict {
+    /// Checks the request's `Origin` and `Host`. `is_object` returns whether it is for a bucket, whose own rules
+    /// decide preflights. `now` returns monotonic time, used to rate-limit warnings.
+    pub fn check(
+        &self,
+        head: &request::Parts,
+        is_object: impl Fn() -> bool,
+        now: impl FnOnce() -> Duration,
+    ) -> Verdict {
         let origin = head.headers.get(header::ORIGIN);
         if self.is_auth_disabled
-            && let Some(reason) = self.refusal_reason(head, origin)
+            && let Some(reason) = self.refusal_reason(head, origin, &is_object)
         {
             let period = now().as_secs() / WARNING_PERIOD.as_secs() + 1;
             if self.last_warning_period.swap(period, Ordering::Relaxed) != period {
@@ -74,14 +80,19 @@ impl BrowserPolicy {
             }
             return Verdict::Refuse(Error::AccessDenied(reason));
         }
-        if head.method == Method::OPTIONS && origin.is_some_and(|origin| self.allows(origin)) {
+        if head.method == Method::OPTIONS && origin.is_some_and(|origin| self.allows(origin)) && !is_object() {
             return Verdict::Preflight;
         }
         Verdict::Pass
     }
 
     /// Returns the error message if the request's `Origin` or `Host` is not allowed.
-    fn refusal_reason(&self, head: &request::Parts, origin: Option<&HeaderValue>) -> Option<String> {
+    fn refusal_reason(
+        &self,
+        head: &request::Parts,
+        origin: Option<&HeaderValue>,
+        is_object: &dyn Fn() -> bool,
+    ) -> Option<String> {
         if let Some(origin) = origin.filter(|origin| !self.allows(origin) && !is_same_origin(head, origin)) {
             let origin = String::from_utf8_lossy(origin.as_bytes());
             return Some(format!(
@@ -89,7 +100,8 @@ impl BrowserPolicy {
                  {origin}. To allow that origin, start the node with --allow-origin {origin}"
             ));
         }
-        if origin.is_none() && is_action_of_other_site(head) {
+        if origin.is_none() && is_cross_site(head) && (has_action(head) || (is_object() && !self.allows_referrer(head)))
+        {
             return Some(
                 "Authentication is disabled on this node, so a link or an image of another site may not call its APIs. \
                  Open the address directly instead"
@@ -102,7 +114,8 @@ impl BrowserPolicy {
         // HTTP/2 carries the host in `:authority`. Browsers always send either that or a `Host` header.
         let sent = head.headers.get_all(header::HOST).iter().map(|host| String::from_utf8_lossy(host.as_bytes()));
         let mut sent = sent.chain(head.uri.authority().map(|authority| authority.as_str().into()));
-        let host = sent.find(|host| !self.is_own_host(without_port(host)))?;
+        let is_known = |host: &str| self.is_own_host(host) || (self.is_bucket_host(host) && is_object());
+        let host = sent.find(|host| !is_known(without_port(host)))?;
         let host = without_port(&host);
         Some(format!(
             "Authentication is disabled on this node, so it only accepts requests to its own host names, and '{host}' \
@@ -114,6 +127,22 @@ impl BrowserPolicy {
     /// other IP addresses do not count.
     fn is_own_host(&self, host: &str) -> bool {
         is_loopback(host) || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(host))
+    }
+
+    /// Returns whether `host` is below a name of this node or is one of S3's. No other site can point these here.
+    fn is_bucket_host(&self, host: &str) -> bool {
+        let is_s3 = |name: &str| name.split('.').any(|label| label == "s3");
+        host.strip_suffix(".amazonaws.com").is_some_and(is_s3)
+            || host.match_indices('.').any(|(dot, _)| host.get(dot + 1..).is_some_and(|rest| self.is_own_host(rest)))
+    }
+
+    /// Returns whether an allowed page has sent a request without `Origin`, as it does for an image.
+    fn allows_referrer(&self, head: &request::Parts) -> bool {
+        let origin = || {
+            let page = Uri::try_from(head.headers.get(header::REFERER)?.as_bytes()).ok()?;
+            HeaderValue::try_from(format!("{}://{}", page.scheme_str()?, page.authority()?)).ok()
+        };
+        origin().is_some_and(|origin| self.allows(&origin))
     }
 
     /// Returns whether pages from `origin` may send requests.
@@ -143,11 +172,13 @@ impl BrowserPolicy {
     }
 }
 
-/// Returns whether a page of another site has sent a request in the query protocol. A link or an image needs only a URL
-/// for that, and sends no `Origin`.
-fn is_action_of_other_site(head: &request::Parts) -> bool {
+fn is_cross_site(head: &request::Parts) -> bool {
     head.headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site")
-        && rest::query(head.uri.query().unwrap_or_default()).iter().any(|(name, _)| name == "Action")
+}
+
+/// Returns whether the URL is a request in the query protocol. A link or an image can send one, without `Origin`.
+fn has_action(head: &request::Parts) -> bool {
+    rest::query(head.uri.query().unwrap_or_default()).iter().any(|(name, _)| name == "Action")
 }
 
 /// Keeps a browser from running a reply as a page or script of the node's origin, where the web console stores a secret
@@ -221,7 +252,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let head = request.body(()).expect("the request should be valid").into_parts().0;
-        match browsers.check(&head, || Duration::ZERO) {
+        match browsers.check(&head, || path.starts_with("/bucket"), || Duration::ZERO) {
             Verdict::Refuse(Error::AccessDenied(reason)) => reason,
             Verdict::Refuse(other) => panic!("{other:?}"),
             Verdict::Pass | Verdict::Preflight => String::new(),
@@ -319,6 +350,20 @@ mod tests {
         assert_eq!(refusal(&open, "https://db.test/", &[("origin", "https://db.test")]), "");
         assert!(from("http://db.test:3000", "db.test:8000").contains("--allow-origin"));
         assert!(from("http://a.example:8000", "a.example:8000").contains("--allow-host"));
+    }
+
+    #[test]
+    fn without_auth_bucket_hosts_are_allowed_only_for_objects_and_other_sites_cannot_embed_objects() {
+        let open = browsers(Authentication::Anyone, &[]);
+        for host in ["b.localhost:8000", "a.b.db.test", "b.s3.us-east-1.amazonaws.com"] {
+            assert_eq!(refusal(&open, "/bucket", &[("host", host)]), "", "{host}");
+            assert_ne!(refusal(&open, "/metrics", &[("host", host)]), "", "{host}");
+        }
+        assert_ne!(refusal(&open, "/bucket", &[("host", "b.localhost.a.example")]), "");
+        assert_ne!(refusal(&open, "/bucket", &[("origin", "https://a.example")]), "");
+        let embedded_in = |page| refusal(&open, "/bucket/a", &[("sec-fetch-site", "cross-site"), ("referer", page)]);
+        assert_eq!(embedded_in("http://localhost:3000/page"), "");
+        assert_ne!(embedded_in("https://a.example/"), "");
     }
 
     #[test]

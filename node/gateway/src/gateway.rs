@@ -7,6 +7,7 @@ use crate::{
     browsers::{BrowserPolicy, Verdict, forbid_rendering},
     error::CloseConnection,
     metrics::Metrics,
+    objects::Transfers,
     probes::Probes,
     reply,
     reply_body::ReplyBody,
@@ -16,7 +17,7 @@ use crate::{
     settings::Settings,
     unauthenticated::{ClientConnection, UnauthenticatedConnections},
 };
-use http::{Method, Request, Response, StatusCode, request};
+use http::{Method, Request, Response, StatusCode, header, request};
 use hyper::body::Incoming;
 use stator_audit::Audit;
 use stator_aws::{Error, arn::Owner};
@@ -65,12 +66,19 @@ pub struct Gateway {
     /// Held by the one request that may exceed the `bodies` budget. The mutex is fair, so requests get it in order of
     /// arrival.
     pub(crate) overdraft: tokio::sync::Mutex<()>,
-    pub(crate) waiters: FairPool,
-    /// The memory of unread replies to `/metrics`, by client address.
-    pub(crate) scrapes: FairPool,
+    pub(crate) shares: Shares,
     pub replies: Arc<ReplyPool>,
     pub slow_readers: Arc<SlowReaders>,
     pub(crate) has_warned_about_region: AtomicBool,
+}
+
+/// The pools that are divided fairly among resources or clients.
+pub(crate) struct Shares {
+    /// Long polls, by resource.
+    pub waiters: FairPool,
+    /// The memory of unread replies to `/metrics`, by client address.
+    pub scrapes: FairPool,
+    pub transfers: Transfers,
 }
 
 impl Gateway {
@@ -89,8 +97,11 @@ impl Gateway {
             unsigned_requests: Budget::new(UNSIGNED_REQUESTS_MAX),
             bodies: Budget::new(settings.bodies_bytes_max),
             overdraft: tokio::sync::Mutex::new(()),
-            waiters: FairPool::new(settings.waiters_max),
-            scrapes: FairPool::new(SCRAPES_BYTES_MAX),
+            shares: Shares {
+                waiters: FairPool::new(settings.waiters_max),
+                scrapes: FairPool::new(SCRAPES_BYTES_MAX),
+                transfers: Transfers::default(),
+            },
             slow_readers: SlowReaders::new(replies.clone(), settings.body_timeout, metrics.slow_readers.clone()),
             has_warned_about_region: AtomicBool::new(false),
             replies,
@@ -110,8 +121,10 @@ impl Gateway {
         request: Request<Incoming>,
         client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
-        let (head, mut body) = request.into_parts();
-        let mut response = match self.browsers.check(&head, || self.environment.clock.elapsed()) {
+        let (head, mut body) = request.map(Some).into_parts();
+        let is_object = || self.services.serves_objects(&head);
+        let has_own_cors = head.headers.contains_key(header::ORIGIN) && is_object();
+        let mut response = match self.browsers.check(&head, is_object, || self.environment.clock.elapsed()) {
             Verdict::Pass => self.route(&head, &mut body, client).await?,
             Verdict::Preflight => reply::text(StatusCode::OK, "", &self.ids.next()),
             Verdict::Refuse(error) => self.refuse(&head, client.peer, error),
@@ -119,7 +132,9 @@ impl Gateway {
         if response.status().is_server_error() && response.extensions().get::<LostReply>().is_some() {
             return Err(CloseConnection);
         }
-        self.browsers.add_headers(&head, response.headers_mut());
+        if !has_own_cors {
+            self.browsers.add_headers(&head, response.headers_mut());
+        }
         forbid_rendering(&head, response.headers_mut());
         if head.method == Method::HEAD {
             response = reply::without_body(response);
@@ -138,7 +153,7 @@ impl Gateway {
     async fn route(
         &self,
         head: &request::Parts,
-        body: &mut Incoming,
+        body: &mut Option<Incoming>,
         client: &Arc<ClientConnection>,
     ) -> Result<Response<ReplyBody>, CloseConnection> {
         if !client.peer.is_operator {

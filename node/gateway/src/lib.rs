@@ -21,6 +21,7 @@ mod error;
 mod gateway;
 mod isolation;
 mod metrics;
+mod objects;
 mod peer;
 mod pipeline;
 mod probes;
@@ -53,6 +54,7 @@ pub use error::GatewayError;
 pub use gateway::{Gateway, GatewayDeps};
 pub use isolation::IsolationDeadline;
 pub use metrics::OperationTotals;
+pub use objects::{BodyStream, authenticate_form, sized_reply};
 pub use peer::Peer;
 pub use pipeline::Call;
 pub use probes::{LiveNodes, Probes, ReadinessCheck, StaticFiles};
@@ -71,6 +73,7 @@ pub use service::{
     is_query_to_any_path, signed_service, target,
 };
 pub use settings::{Authentication, Settings};
+pub use stator_aws::sigv4::s3::{FormSignature, PayloadError};
 pub use stator_iam::{Resource, Tagged, WithAnyTags};
 pub use stator_policy::{Action, Context, EVERY_VALUE, Keys, find_tag};
 pub use tls::{Tls, TlsSettings, provider};

@@ -6,6 +6,7 @@ use crate::{
     authentication::Sender,
     error::CloseConnection,
     gateway::Gateway,
+    objects,
     peer::Peer,
     receive::{AdmittedRequest, ReceivedRequest, Requirements},
     regions::{self, Forwarder},
@@ -19,6 +20,7 @@ use crate::{
 use bytes::Bytes;
 use futures::FutureExt;
 use http::{HeaderValue, Response, Version, header, request};
+use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use stator_aws::{Error, sigv4::Caller};
 use stator_catalog::LinkedRegion;
@@ -98,13 +100,13 @@ impl<'c> Call<'c> {
     /// Returns the access key and region of the request's signature. Returns `None` if authentication is disabled, or
     /// the request is unsigned or was rejected. Use [`Call::identity`] to tell these cases apart.
     pub fn caller(&self) -> Option<&'c Caller> {
-        self.received.outcome.as_ref().ok()?.sender.caller()
+        self.received.outcome.as_ref().ok()?.effective_sender().caller()
     }
 
     /// Returns whether the request was admitted without a signature, although authentication is enabled. See
     /// [`Service::ACCEPTS_UNSIGNED`].
     pub fn is_unsigned(&self) -> bool {
-        self.received.outcome.as_ref().is_ok_and(|admitted| matches!(admitted.sender, Sender::Unsigned))
+        self.received.outcome.as_ref().is_ok_and(|admitted| matches!(admitted.effective_sender(), Sender::Unsigned))
     }
 
     /// If a request failed with 500 or 503 while a Raft group has no majority, returns an error with the same status
@@ -213,7 +215,24 @@ impl Gateway {
         (head, body): (&request::Parts, Bytes),
         peer: Peer,
     ) -> Response<ReplyBody> {
+        if S::SERVES_OBJECTS {
+            let body = Either::Right(Full::new(body));
+            return Box::pin(objects::serve(self, service, request, (head, body), (peer, None))).await;
+        }
         let (received, id) = (self.receive_complete(head, body, S::SIGNING_NAME), self.ids.next());
+        answer(service, request, &Call::new(self, &id, head, peer, &received)).await
+    }
+
+    /// Serves a complete request of a public client as unsigned, whatever its headers say, and even if authentication
+    /// is disabled. The caller limits the size of the body and counts its memory.
+    pub async fn serve_unsigned<S: Service>(
+        &self,
+        service: &S,
+        request: S::Request,
+        (head, body): (&request::Parts, Bytes),
+        peer: Peer,
+    ) -> Response<ReplyBody> {
+        let (received, id) = (self.receive_unsigned(body), Uuid(self.environment.random.next_u128()).into());
         answer(service, request, &Call::new(self, &id, head, peer, &received)).await
     }
 
@@ -236,7 +255,11 @@ impl Gateway {
     }
 
     /// Runs a future and returns its output, or `None` if it panicked.
-    fn catch_panic<T>(&self, id: &RequestId, work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+    pub(crate) fn catch_panic<T>(
+        &self,
+        id: &RequestId,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Option<T>> {
         AssertUnwindSafe(work).catch_unwind().map(|outcome| {
             if outcome.is_err() {
                 self.metrics.panics.inc();
@@ -283,7 +306,7 @@ async fn attempt<H: Handler>(handler: &H, request: &mut H::Request, call: &Call<
     Ok(reply)
 }
 
-async fn answer<S: Service>(service: &S, mut request: S::Request, call: &Call<'_>) -> Response<ReplyBody> {
+pub(crate) async fn answer<S: Service>(service: &S, mut request: S::Request, call: &Call<'_>) -> Response<ReplyBody> {
     S::identify(&mut request, call);
     let mut audit_guard = AuditGuard::start(service, &request, call);
     let outcome = match regions::destination::<S>(&request, call) {

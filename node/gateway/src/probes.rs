@@ -124,7 +124,7 @@ impl Gateway {
         const BUSY: &str = "too many replies to /metrics are unread: retry, or scrape the port of --metrics-listen\n";
         let busy = || reply::text(StatusCode::SERVICE_UNAVAILABLE, BUSY, id);
         let holder = (!peer.is_operator).then(|| Holder::of(&peer.address));
-        if holder.is_some_and(|holder| !self.scrapes.has_room(holder)) {
+        if holder.is_some_and(|holder| !self.shares.scrapes.has_room(holder)) {
             return busy();
         }
         let mut text = String::new();
@@ -132,7 +132,7 @@ impl Gateway {
             return reply::text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics\n", id);
         }
         text.shrink_to_fit();
-        let share = holder.and_then(|holder| self.scrapes.try_take(holder, text.len()));
+        let share = holder.and_then(|holder| self.shares.scrapes.try_take(holder, text.len()));
         if holder.is_some() && share.is_none() {
             return busy();
         }

@@ -6,6 +6,7 @@ use crate::{
     body::{BODY_BYTES_MAX, BodyError, BodyReader, BodyTimeout, REFUSED_BYTES_MAX, RequestBody},
     error::CloseConnection,
     gateway::Gateway,
+    objects::ObjectRequest,
     role_client::SentByService,
     service::Service,
     unauthenticated::{ClientConnection, UnauthenticatedMemory},
@@ -23,7 +24,7 @@ const LARGE_BODY_BYTES_MIN: usize = 1 << 20;
 /// How long a large body waits for memory. After this timeout the body is read anyway.
 const LARGE_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of an unsigned request's body. It fits a web identity token of 20,000 characters and a session policy.
-const UNSIGNED_BYTES_MAX: usize = 32 << 10;
+pub(crate) const UNSIGNED_BYTES_MAX: usize = 32 << 10;
 
 /// The conditions on which a service accepts a request.
 pub(crate) struct Requirements {
@@ -44,8 +45,17 @@ impl Requirements {
 pub struct AdmittedRequest {
     pub body: RequestBody,
     pub sender: Sender,
+    /// Present if the service has [`Service::SERVES_OBJECTS`].
+    pub(crate) object: Option<Box<ObjectRequest>>,
     /// Counts the request as in flight.
-    _permit: Permit,
+    pub(crate) _permit: Permit,
+}
+
+impl AdmittedRequest {
+    /// Returns the signer of the request's form once that has been verified, and otherwise `sender`.
+    pub(crate) fn effective_sender(&self) -> &Sender {
+        self.object.as_ref().and_then(|object| object.form_signer.get()).unwrap_or(&self.sender)
+    }
 }
 
 /// A request that has been fully read, or rejected while being read.
@@ -69,9 +79,7 @@ impl Gateway {
     ) -> Result<ReceivedRequest, CloseConnection> {
         let headers = self.authenticator.headers(head);
         let claim = match self.settings.is_starting {
-            // Reject the request as unavailable, because a starting node may not have the access keys yet. The error is
-            // safe to send to an unauthenticated caller, because it reveals no more than `/readyz` does.
-            true => Err((self.probes.ready)().err().map_or_else(Error::unavailable, Error::Unavailable)),
+            true => Err(starting_error(self)),
             // An isolated node may not know a new key, so it tells the client to retry instead.
             false => {
                 let claim = self.authenticator.claim(head, &headers, signing_name, Some(&client.signature_cache));
@@ -141,7 +149,7 @@ impl Gateway {
         self.admit_authenticated(sender, bytes, reservation)
     }
 
-    fn admit_authenticated(
+    pub(crate) fn admit_authenticated(
         &self,
         sender: Sender,
         bytes: Bytes,
@@ -154,10 +162,21 @@ impl Gateway {
     }
 
     /// Admits an unsigned request. Its connection stays unauthenticated.
-    fn admit_unsigned(&self, body: RequestBody) -> Result<AdmittedRequest, Error> {
+    pub(crate) fn admit_unsigned(&self, body: RequestBody) -> Result<AdmittedRequest, Error> {
         self.check_not_isolated()?;
         let permit = Permit::acquire(&self.unsigned_requests, &self.metrics.requests_in_flight);
-        Ok(AdmittedRequest { body, sender: Sender::Unsigned, _permit: permit.ok_or_else(|| shed(&self.metrics))? })
+        Ok(AdmittedRequest {
+            body,
+            sender: Sender::Unsigned,
+            object: None,
+            _permit: permit.ok_or_else(|| shed(&self.metrics))?,
+        })
+    }
+
+    /// Admits a complete request without looking for a signature.
+    pub(crate) fn receive_unsigned(&self, body: Bytes) -> ReceivedRequest {
+        let outcome = self.admit_unsigned(RequestBody::new(body, Reservation::empty(&self.bodies)));
+        ReceivedRequest { received_at: self.environment.clock.elapsed(), is_fully_read: true, outcome }
     }
 
     /// Authenticates and admits a complete request that did not arrive on a listener.
@@ -207,7 +226,7 @@ impl Gateway {
         ReceivedRequest { received_at: self.environment.clock.elapsed(), is_fully_read: false, outcome: Err(error) }
     }
 
-    fn body_refusal(&self, error: BodyError) -> Error {
+    pub(crate) fn body_refusal(&self, error: BodyError) -> Error {
         match error {
             BodyError::TooLarge => Error::RequestTooLarge,
             BodyError::NoMemory => shed(&self.metrics),
@@ -224,7 +243,12 @@ impl Gateway {
     /// Admits a request unless the node is isolated or too many requests are in flight.
     pub fn admit(&self, body: RequestBody, sender: Sender) -> Result<AdmittedRequest, Error> {
         self.check_not_isolated()?;
-        Ok(AdmittedRequest { body, sender, _permit: self.request_permit().ok_or_else(|| shed(&self.metrics))? })
+        Ok(AdmittedRequest {
+            body,
+            sender,
+            object: None,
+            _permit: self.request_permit().ok_or_else(|| shed(&self.metrics))?,
+        })
     }
 
     /// Counts a request as in flight, or returns `None` if too many are.
@@ -234,10 +258,16 @@ impl Gateway {
 
     /// Counts a request as a long poll of `resource`, or returns `None` if that has used up its share.
     pub fn long_poll_permit(&self, resource: Holder) -> Option<impl Send + use<>> {
-        Some((self.waiters.try_take(resource, 1)?, Counted::new(&self.metrics.waiters)))
+        Some((self.shares.waiters.try_take(resource, 1)?, Counted::new(&self.metrics.waiters)))
     }
 }
 
-fn bytes_of(headers: &HeaderMap) -> usize {
+/// Returns the error for all requests to a starting node, which may not have the access keys yet. It is safe to send to
+/// an unauthenticated caller, because it reveals no more than `/readyz` does.
+pub(crate) fn starting_error(gateway: &Gateway) -> Error {
+    (gateway.probes.ready)().err().map_or_else(Error::unavailable, Error::Unavailable)
+}
+
+pub(crate) fn bytes_of(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
 }

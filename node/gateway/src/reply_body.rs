@@ -20,6 +20,8 @@ pub struct ReplyBody {
     pub pending: Option<Arc<PendingReply>>,
     /// The source of a streamed reply, whose `chunks` are empty.
     stream: Option<mpsc::Receiver<Bytes>>,
+    /// The bytes that `stream` has yet to deliver, if that is known.
+    pub(crate) stream_bytes: Option<u64>,
     /// Whether the chunks refer to static memory.
     is_static: bool,
 }
@@ -59,7 +61,7 @@ impl ReplyBody {
         let guard = Arc::new(guard);
         let chunks =
             self.chunks.into_iter().map(|bytes| Bytes::from_owner(GuardedChunk { bytes, _guard: guard.clone() }));
-        ReplyBody { chunks: chunks.collect(), pending: self.pending, stream: self.stream, is_static: self.is_static }
+        ReplyBody { chunks: chunks.collect(), ..self }
     }
 
     /// Returns the next chunk to send. A large reply is split into small chunks, so that the client's read progress can
@@ -96,6 +98,7 @@ impl FromIterator<Bytes> for ReplyBody {
             chunks: chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect(),
             pending: None,
             stream: None,
+            stream_bytes: None,
             is_static: false,
         }
     }
@@ -117,6 +120,9 @@ impl Body for ReplyBody {
             None => Poll::Ready(body.next_chunk()),
             Some(stream) => stream.poll_recv(cx),
         };
+        if let (Some(left), Poll::Ready(Some(chunk))) = (&mut body.stream_bytes, &next) {
+            *left = left.saturating_sub(chunk.len() as u64);
+        }
         next.map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 
@@ -125,7 +131,8 @@ impl Body for ReplyBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.stream.is_some() { SizeHint::new() } else { SizeHint::with_exact(self.len() as u64) }
+        let bytes = if self.stream.is_some() { self.stream_bytes } else { Some(self.len() as u64) };
+        bytes.map_or_else(SizeHint::new, SizeHint::with_exact)
     }
 }
 

@@ -20,6 +20,8 @@ const SESSION_LIFETIME_MS: u64 = 15 * 60 * 1_000;
 const REUSE_MS: u64 = 60_000;
 /// Capacity of the cache of credentials. An entry has less than 2 KiB.
 const SESSIONS_MAX: usize = 1_024;
+/// Maximum size of a streamed response, such as an object, that is read into memory.
+const STREAM_BYTES_MAX: u64 = 16 << 20;
 
 /// The extension that authenticates the requests of a [`RoleClient`].
 #[derive(Clone)]
@@ -55,7 +57,7 @@ impl RoleClient {
     ///
     /// # Errors
     /// `AccessDenied` if the role is missing or does not trust the service. `UnknownOperation` if no service recognizes
-    /// the request, or its response is a stream.
+    /// the request, or its response is a stream of unknown length. `Validation` for an object of more than 16 MiB.
     pub async fn send_http(
         &self,
         gateway: &Gateway,
@@ -109,8 +111,15 @@ impl RoleClient {
         let response = gateway.route_complete(&head, body, peer).await;
         let response = response.filter(|response| response.body().size_hint().exact().is_some());
         let (head, body) = response.ok_or(Error::UnknownOperation)?.into_parts();
-        let Ok(body) = body.collect().await;
-        Ok(Response::from_parts(head, body.to_bytes()))
+        let stream_bytes = body.stream_bytes;
+        if stream_bytes.is_some_and(|bytes| bytes > STREAM_BYTES_MAX) {
+            return Err(Error::validation("The object has more than 16 MiB. Request a range of it."));
+        }
+        let Ok(body) = body.collect().await.map(|body| body.to_bytes());
+        if stream_bytes.is_some_and(|bytes| bytes != body.len() as u64) {
+            return Err(Error::unavailable());
+        }
+        Ok(Response::from_parts(head, body))
     }
 
     /// Evaluates the role's trust policy, and returns credentials for the role.

@@ -5,6 +5,7 @@ use crate::{
     body::BODY_BYTES_MAX,
     error::CloseConnection,
     gateway::Gateway,
+    objects,
     peer::Peer,
     pipeline::{self, Call},
     regions::Forwarder,
@@ -13,7 +14,9 @@ use crate::{
     unauthenticated::ClientConnection,
 };
 use bytes::Bytes;
+use futures::FutureExt;
 use http::{HeaderName, HeaderValue, Method, Response, header, request};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use serde_json::{Map, Value};
 use stator_aws::{Error, rest};
@@ -88,6 +91,11 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// Whether a request without any signature is admitted, with a body of at most 32 KiB. It fails unless
     /// [`Call::authorize_trust`] allows it for a web identity. See [`Call::is_unsigned`].
     const ACCEPTS_UNSIGNED: bool = false;
+    /// Whether requests follow S3's rules instead:
+    /// - The signature covers the head and what that declares about the body. `Content-Encoding` is not decoded.
+    /// - An unsigned request is admitted, and [`Call::authorize`] decides it by the resource's policy alone.
+    /// - The service answers preflights, which need no decision, and adds all CORS headers.
+    const SERVES_OBJECTS: bool = false;
     /// A request whose [`target`] starts with this prefix is offered only to this service, which saves asking all the
     /// services before it.
     const EXCLUSIVE_TARGET_PREFIX: Option<&'static str> = None;
@@ -116,6 +124,18 @@ pub trait Service: Handler<Reply = Response<ReplyBody>> {
     /// Returns the maximum size of the request body, both before and after decompression.
     fn body_bytes_max(_request: &Self::Request) -> usize {
         BODY_BYTES_MAX
+    }
+
+    /// Returns whether the handler reads the body from a [`BodyStream`](crate::BodyStream), of any size. Only with
+    /// [`SERVES_OBJECTS`](Service::SERVES_OBJECTS).
+    fn is_streamed(_request: &Self::Request) -> bool {
+        false
+    }
+
+    /// Returns the bucket if the request names it in its host. A service that reads buckets from hosts must implement
+    /// this, because Signature Version 2 covers the bucket and not the host.
+    fn bucket_in_host(_request: &Self::Request) -> Option<&str> {
+        None
     }
 
     /// Returns the values of the `operation` label whose metrics are created in advance. Requests for these operations
@@ -148,11 +168,15 @@ type Refuse = fn(&Call<'_>, Error) -> Response<ReplyBody>;
 
 /// A [`Service`] with its types erased. This is the only dynamic dispatch on the path of a request.
 pub(crate) trait Route: Send + Sync {
-    /// Returns the future that serves the request, or `None` if the request is for another service.
+    /// Returns [`Service::SERVES_OBJECTS`], or `None` if the request is for another service.
+    fn serves_objects(&self, head: &request::Parts) -> Option<bool>;
+
+    /// Returns the future that serves the request, or `None` if the request is for another service. A service that
+    /// streams the body takes it.
     fn serve<'a>(
         &'a self,
         gateway: &'a Gateway,
-        request: (&'a request::Parts, &'a mut Incoming),
+        request: (&'a request::Parts, &'a mut Option<Incoming>),
         client: &'a Arc<ClientConnection>,
     ) -> Option<BoxFuture<'a, Served>>;
 
@@ -170,14 +194,22 @@ pub(crate) trait Route: Send + Sync {
 }
 
 impl<S: Service> Route for S {
+    fn serves_objects(&self, head: &request::Parts) -> Option<bool> {
+        self.claim(head).map(|_| S::SERVES_OBJECTS)
+    }
+
     fn serve<'a>(
         &'a self,
         gateway: &'a Gateway,
-        (head, body): (&'a request::Parts, &'a mut Incoming),
+        (head, body): (&'a request::Parts, &'a mut Option<Incoming>),
         client: &'a Arc<ClientConnection>,
     ) -> Option<BoxFuture<'a, Served>> {
         let request = self.claim(head)?;
-        Some(Box::pin(gateway.serve_request(self, request, head, body, client)))
+        if S::SERVES_OBJECTS {
+            let (body, client) = (Either::Left(body.take()?), (client.peer, Some(client)));
+            return Some(Box::pin(objects::serve(gateway, self, request, (head, body), client).map(Ok)));
+        }
+        Some(Box::pin(gateway.serve_request(self, request, head, body.as_mut()?, client)))
     }
 
     fn serve_complete<'a>(
@@ -249,6 +281,11 @@ impl Services {
     /// Returns the service names that request signatures use, for the services added so far.
     pub fn signing_names(&self) -> &[&'static str] {
         &self.signing_names
+    }
+
+    /// Returns whether the request goes to a service with [`Service::SERVES_OBJECTS`].
+    pub(crate) fn serves_objects(&self, head: &request::Parts) -> bool {
+        self.routes_for(head).iter().find_map(|route| route.serves_objects(head)) == Some(true)
     }
 
     /// Returns the services to offer the request to, in order.

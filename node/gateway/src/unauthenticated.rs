@@ -160,7 +160,7 @@ impl ConnectionTable {
 
 /// Returns the client's network: its IPv4 address, or its IPv6 /64 prefix, because one client usually controls a whole
 /// /64.
-fn network(address: Option<IpAddr>) -> IpAddr {
+pub(crate) fn network(address: Option<IpAddr>) -> IpAddr {
     match address.map(|address| address.to_canonical()) {
         Some(IpAddr::V6(address)) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         Some(address) => address,

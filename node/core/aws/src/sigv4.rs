@@ -4,7 +4,7 @@
 //! the named access key, within the allowed time window.
 //!
 //! - `host` must be signed, and so must `x-amz-target` if present.
-//! - The signature must cover the hash of the body: `UNSIGNED-PAYLOAD` is not accepted.
+//! - The signature must cover the hash of the body: `UNSIGNED-PAYLOAD` is accepted only by [`s3`].
 //! - Any region is accepted. The service must be the one that the caller expects.
 //! - As in AWS, a request can be replayed within its time window, because SDKs send identical ones in the same second.
 //!
@@ -19,6 +19,7 @@ mod claims;
 mod date;
 mod detached;
 mod incremental;
+pub mod s3;
 mod signing_key;
 #[cfg(test)]
 mod tests;
@@ -207,8 +208,13 @@ fn claim_of<'a>(
     now: Now,
 ) -> Result<Claim<'a>, Error> {
     check_time(claims.form, (&claims.date_text, claims.date_ms), now)?;
-    let access_key = claims.scope().access_key;
-    let credential = match claims.session_token.as_deref() {
+    let credential = find_credential(claims.scope().access_key, claims.session_token.as_deref(), keyring)?;
+    Ok(Claim { head, claims, credential })
+}
+
+/// Returns the credential of an active access key, if `session_token` is the one that it needs.
+fn find_credential(access_key: &str, session_token: Option<&str>, keyring: &dyn Keyring) -> Result<Credential, Error> {
+    let credential = match session_token {
         Some(token) => keyring.session_credential(access_key, token)?,
         None => keyring.credential(access_key),
     };
@@ -219,13 +225,13 @@ fn claim_of<'a>(
     if credential.disabled {
         return Err(Error::UnrecognizedClient);
     }
-    match (credential.session_token.as_deref(), claims.session_token.as_deref()) {
+    match (credential.session_token.as_deref(), session_token) {
         (None, None) => {}
         (None, Some(_)) => return Err(Error::UnexpectedSessionToken),
         (Some(expected), Some(sent)) if is_same_token(expected, sent) => {}
         (Some(_), _) => return Err(Error::UnrecognizedClient),
     }
-    Ok(Claim { head, claims, credential })
+    Ok(credential)
 }
 
 impl Claim<'_> {
@@ -241,14 +247,22 @@ impl Claim<'_> {
 
     /// Like [`Claim::verify_signature`], and also returns the signing key.
     fn verify_with_key(&self, body: &[u8], keyring: &dyn Keyring) -> Result<(Caller, SigningKey), Error> {
-        let Claim { head, claims, credential } = self;
+        let Claim { head, claims, .. } = self;
+        let request = SignedRequest { body, ..*head };
+        self.verify_canonical(&canonical::canonical_request(&request, &claims.signed_headers, claims.form), keyring)
+    }
+
+    fn verify_canonical(
+        &self,
+        request: &canonical::CanonicalRequest,
+        keyring: &dyn Keyring,
+    ) -> Result<(Caller, SigningKey), Error> {
+        let Claim { claims, credential, .. } = self;
         let (scope, secret) = (claims.scope(), &credential.secret);
         let cached = keyring.cached_signing_key(&claims.credential, secret);
         let is_new = cached.is_none();
         let key = cached.or_else(|| SigningKey::derive(&claims.credential, secret)).ok_or(Error::UnrecognizedClient)?;
-        let request = SignedRequest { body, ..*head };
-        let text =
-            canonical::string_to_sign(&request, &claims.signed_headers, scope.text, &claims.date_text, claims.form);
+        let text = request.string_to_sign(scope.text, &claims.date_text);
         check_signature(key.sign(&text).as_bytes(), claims.signature.as_bytes())?;
         if is_new {
             keyring.cache_signing_key(&claims.credential, secret, key.clone());

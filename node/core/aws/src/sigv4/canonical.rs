@@ -6,23 +6,6 @@ use ring::digest::{SHA256, digest};
 /// Length of a SHA-256 hash in hexadecimal.
 pub(super) const HEXADECIMAL_BYTES: usize = 64;
 
-/// Returns the SigV4 string to sign: the algorithm, date, scope and hash of the canonical request.
-pub fn string_to_sign(
-    request: &SignedRequest<'_>,
-    signed_headers: &[&str],
-    scope: &str,
-    date: &str,
-    form: Form,
-) -> String {
-    let mut text = String::with_capacity(192);
-    for line in [ALGORITHM, date, scope] {
-        text.push_str(line);
-        text.push('\n');
-    }
-    text.push_str(Hexadecimal::of(digest(&SHA256, &canonical_request(request, signed_headers, form).bytes)).as_str());
-    text
-}
-
 /// The text whose hash is signed.
 pub(super) struct CanonicalRequest {
     pub bytes: Vec<u8>,
@@ -31,6 +14,11 @@ pub(super) struct CanonicalRequest {
 }
 
 impl CanonicalRequest {
+    /// Returns the SigV4 string to sign: the algorithm, date, scope and hash of the canonical request.
+    pub fn string_to_sign(&self, scope: &str, date: &str) -> String {
+        [ALGORITHM, date, scope, Hexadecimal::of(digest(&SHA256, &self.bytes)).as_str()].join("\n")
+    }
+
     /// Splits the text into the part before the operation's name, the rest of the headers, and the hash of the body.
     pub fn parts(&self) -> [&[u8]; 3] {
         let (head, body_hash) = self.bytes.split_at(self.bytes.len() - HEXADECIMAL_BYTES);
@@ -43,6 +31,21 @@ pub(super) fn canonical_request(
     request: &SignedRequest<'_>,
     signed_headers: &[impl AsRef<str>],
     form: Form,
+) -> CanonicalRequest {
+    assemble(request, signed_headers, form, path, Hexadecimal::of(digest(&SHA256, request.body)).as_bytes())
+}
+
+/// Returns S3's canonical request, which ends with what the client declares about the body.
+pub(super) fn s3_request(request: &SignedRequest<'_>, signed: &[&str], form: Form, payload: &str) -> CanonicalRequest {
+    assemble(request, signed, form, s3_path, payload.as_bytes())
+}
+
+fn assemble(
+    request: &SignedRequest<'_>,
+    signed_headers: &[impl AsRef<str>],
+    form: Form,
+    path: impl Fn(&str, &mut Vec<u8>),
+    payload: &[u8],
 ) -> CanonicalRequest {
     let (mut out, mut target_start) = (Vec::with_capacity(1_024), 0);
     out.extend_from_slice(request.method.as_bytes());
@@ -68,7 +71,7 @@ pub(super) fn canonical_request(
         lower(name.as_ref(), &mut out);
     }
     out.push(b'\n');
-    out.extend_from_slice(Hexadecimal::of(digest(&SHA256, request.body)).as_bytes());
+    out.extend_from_slice(payload);
     CanonicalRequest { bytes: out, target_start }
 }
 
@@ -123,6 +126,14 @@ fn path(path: &str, out: &mut Vec<u8>) {
     }
     if segments.is_empty() || path.ends_with('/') {
         out.push(b'/');
+    }
+}
+
+/// Writes S3's canonical path. It is encoded once and not normalized, because `a//b` and `a/../b` are keys of their own.
+fn s3_path(path: &str, out: &mut Vec<u8>) {
+    for segment in path.split('/').skip(1) {
+        out.push(b'/');
+        escape(&unescaped(segment.as_bytes()), out);
     }
 }
 

@@ -40,10 +40,17 @@ impl<'a> Claims<'a> {
     }
 
     pub fn scope(&self) -> Scope<'_> {
-        let mut parts = self.credential.rsplitn(5, '/');
+        Scope::of(&self.credential)
+    }
+}
+
+impl Scope<'_> {
+    /// Splits a credential string. Missing components are empty.
+    pub fn of(credential: &str) -> Scope<'_> {
+        let mut parts = credential.rsplitn(5, '/');
         let mut next = || parts.next().unwrap_or_default();
         let (terminator, service, region, date, access_key) = (next(), next(), next(), next(), next());
-        let text = self.credential.get(access_key.len() + 1..).unwrap_or_default();
+        let text = credential.get(access_key.len() + 1..).unwrap_or_default();
         Scope { access_key, text, date, region, service, terminator }
     }
 }

@@ -32,7 +32,6 @@ impl SigningKey {
 
     /// Returns the signature of `string_to_sign` in lowercase hexadecimal.
     pub(super) fn sign(&self, string_to_sign: &str) -> String {
-        debug_assert!(string_to_sign.starts_with(ALGORITHM), "the input must be a SigV4 string to sign");
         Hexadecimal::of(hmac::sign(&self.0, string_to_sign.as_bytes())).as_str().to_owned()
     }
 

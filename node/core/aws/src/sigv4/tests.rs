@@ -193,7 +193,8 @@ fn signatures_match_the_aws_test_suite() {
         let scope = "20150830/us-east-1/service/aws4_request";
         let key = SigningKey::derive(&format!("AKIDEXAMPLE/{scope}"), SECRET)
             .expect("the credential scope should have five parts");
-        let text = canonical::string_to_sign(&request, names, scope, "20150830T123600Z", Form::Header);
+        let text =
+            canonical::canonical_request(&request, names, Form::Header).string_to_sign(scope, "20150830T123600Z");
         let canonical_text =
             String::from_utf8_lossy(&canonical::canonical_request(&request, names, Form::Header).bytes).into_owned();
         assert_eq!(key.sign(&text), signature, "{name}\n{canonical_text}");
@@ -434,7 +435,8 @@ fn date_header_is_accepted_instead_of_x_amz_date() {
     let headers: Vec<(&str, &[u8])> = request.headers.iter().map(|(n, v)| (n.as_str(), v.as_bytes())).collect();
     let plain = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: b"" };
     let scope = "20261124/x/dynamodb/aws4_request";
-    let text = canonical::string_to_sign(&plain, &["date", "host"], scope, "20261124T093015Z", Form::Header);
+    let text =
+        canonical::canonical_request(&plain, &["date", "host"], Form::Header).string_to_sign(scope, "20261124T093015Z");
     let signature = SigningKey::derive(&format!("AKIDEXAMPLE/{scope}"), SECRET)
         .expect("the credential scope should have five parts")
         .sign(&text);
