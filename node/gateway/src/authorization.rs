@@ -63,6 +63,19 @@ struct Denied {
     message: String,
 }
 
+/// Makes the result of [`evaluate`](Call::evaluate) a decision on the request. A denial is one too, because a batch
+/// reports it in a successful reply.
+fn conclude(
+    call: &Call<'_>,
+    action: Action<'_>,
+    resource: &dyn Resource,
+    denied: Option<Denied>,
+) -> Result<Allowed, Error> {
+    call.is_decided.store(true, Ordering::Relaxed);
+    call.record(action, denied, || Some(resource.arn(&call.gateway.owner().ok()?)))?;
+    Ok(Allowed(()))
+}
+
 /// Returns the denial of an unsigned request, or `None` if the resource's policy allows the action for everybody.
 fn evaluate_anonymous(
     call: &Call<'_>,
@@ -95,13 +108,13 @@ impl Call<'_> {
         resource: &dyn Resource,
         context: &dyn Context,
     ) -> Result<Allowed, Error> {
-        self.conclude(action, resource, self.evaluate(action, resource, context)?)
+        conclude(self, action, resource, self.evaluate(action, resource, context)?)
     }
 
     /// Like [`authorize_with`](Call::authorize_with), but a denial is not recorded. This is for a first attempt with
     /// this node's catalog: after `None`, decide again with the leader's.
     pub fn try_authorize(&self, action: Action<'_>, resource: &dyn Resource, context: &dyn Context) -> Option<Allowed> {
-        self.is_allowed(action, resource, context).then(|| self.conclude(action, resource, None).ok())?
+        self.is_allowed(action, resource, context).then(|| conclude(self, action, resource, None).ok())?
     }
 
     /// Returns whether the action is allowed. This is no decision on the request, and is not recorded. It is for
@@ -360,14 +373,6 @@ impl Call<'_> {
         let Err(denial) = decisions.decide(&request, &identity.permissions, policy) else { return Ok(None) };
         let message = denial_message(denial, &identity.permissions, &request);
         Ok(Some(Denied { arn, message }))
-    }
-
-    /// Makes the result of [`evaluate`](Call::evaluate) a decision on the request. A denial is one too, because a batch
-    /// reports it in a successful reply.
-    fn conclude(&self, action: Action<'_>, resource: &dyn Resource, denied: Option<Denied>) -> Result<Allowed, Error> {
-        self.is_decided.store(true, Ordering::Relaxed);
-        self.record(action, denied, || Some(resource.arn(&self.gateway.owner().ok()?)))?;
-        Ok(Allowed(()))
     }
 
     /// Records a decision for the audit log, and converts a denial to its error. `arn` is called only if an allowed

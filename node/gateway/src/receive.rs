@@ -100,7 +100,7 @@ impl Gateway {
         let announced_bytes = body.size_hint().lower();
         let uses_unauthenticated_memory = has_memory && claim.is_ok() && !client.is_authenticated();
         let _permit =
-            if uses_unauthenticated_memory { self.large_body_permit(announced_bytes, bytes_max).await } else { None };
+            if uses_unauthenticated_memory { large_body_permit(self, announced_bytes, bytes_max).await } else { None };
         let limit = self.settings.body_timeout;
         let timeout =
             if client.is_authenticated() { BodyTimeout::PerChunk(limit) } else { BodyTimeout::WholeBody(limit) };
@@ -133,7 +133,7 @@ impl Gateway {
             }
         };
         let received_at = self.environment.clock.elapsed();
-        let outcome = outcome.and_then(|admitted| self.decode(admitted, &head.headers, bytes_max));
+        let outcome = outcome.and_then(|admitted| decode(self, admitted, &head.headers, bytes_max));
         Ok(ReceivedRequest { received_at, is_fully_read, outcome })
     }
 
@@ -192,33 +192,9 @@ impl Gateway {
         };
         let outcome = sender.and_then(|sender| {
             let admitted = self.admit_authenticated(sender, body, Reservation::empty(&self.bodies))?;
-            self.decode(admitted, &head.headers, BODY_BYTES_MAX)
+            decode(self, admitted, &head.headers, BODY_BYTES_MAX)
         });
         ReceivedRequest { received_at, is_fully_read: true, outcome }
-    }
-
-    fn decode(
-        &self,
-        admitted: AdmittedRequest,
-        headers: &HeaderMap,
-        bytes_max: usize,
-    ) -> Result<AdmittedRequest, Error> {
-        // Do not decompress an unsigned body, because the result would use the memory of authenticated requests.
-        if matches!(admitted.sender, Sender::Unsigned) {
-            return Ok(admitted);
-        }
-        let body = admitted.body.decode(headers, bytes_max).map_err(|error| self.body_refusal(error))?;
-        Ok(AdmittedRequest { body, ..admitted })
-    }
-
-    /// Waits up to [`LARGE_BODY_TIMEOUT`] until a large body fits in the memory for unauthenticated connections.
-    /// Returns `None` if the body is not large or the wait times out.
-    async fn large_body_permit(&self, announced_bytes: u64, bytes_max: usize) -> Option<SemaphorePermit<'_>> {
-        let bytes = usize::try_from(announced_bytes).ok()?;
-        if !(LARGE_BODY_BYTES_MIN..=bytes_max).contains(&bytes) {
-            return None;
-        }
-        self.environment.timeout(LARGE_BODY_TIMEOUT, self.unauthenticated.large_body_permit(bytes)).await?.ok()
     }
 
     /// Returns the result for a request that is rejected before its body is read.
@@ -260,6 +236,30 @@ impl Gateway {
     pub fn long_poll_permit(&self, resource: Holder) -> Option<impl Send + use<>> {
         Some((self.shares.waiters.try_take(resource, 1)?, Counted::new(&self.metrics.waiters)))
     }
+}
+
+fn decode(
+    gateway: &Gateway,
+    admitted: AdmittedRequest,
+    headers: &HeaderMap,
+    bytes_max: usize,
+) -> Result<AdmittedRequest, Error> {
+    // Do not decompress an unsigned body, because the result would use the memory of authenticated requests.
+    if matches!(admitted.sender, Sender::Unsigned) {
+        return Ok(admitted);
+    }
+    let body = admitted.body.decode(headers, bytes_max).map_err(|error| gateway.body_refusal(error))?;
+    Ok(AdmittedRequest { body, ..admitted })
+}
+
+/// Waits up to [`LARGE_BODY_TIMEOUT`] until a large body fits in the memory for unauthenticated connections.
+/// Returns `None` if the body is not large or the wait times out.
+async fn large_body_permit(gateway: &Gateway, announced_bytes: u64, bytes_max: usize) -> Option<SemaphorePermit<'_>> {
+    let bytes = usize::try_from(announced_bytes).ok()?;
+    if !(LARGE_BODY_BYTES_MIN..=bytes_max).contains(&bytes) {
+        return None;
+    }
+    gateway.environment.timeout(LARGE_BODY_TIMEOUT, gateway.unauthenticated.large_body_permit(bytes)).await?.ok()
 }
 
 /// Returns the error for all requests to a starting node, which may not have the access keys yet. It is safe to send to
