@@ -4,7 +4,9 @@
 //! A target returns if the parser upholds its invariants, whether or not it accepts the input, and panics otherwise.
 //! The inputs in `corpus/` run as an ordinary test, and `make fuzz` searches for new ones.
 
+mod buckets;
 mod client;
+mod cognito;
 mod disk;
 mod eventbridge;
 mod firehose;
@@ -40,10 +42,14 @@ pub const TARGETS: &[Target] = &[
     Target { name: "sns", run: query::sns },
     Target { name: "session", run: tokens::session },
     Target { name: "jwt", run: tokens::jwt },
+    Target { name: "oauth-token", run: stator_cognito_service::public::fuzz_token_request },
     Target { name: "kms", run: query::kms },
     Target { name: "eventbridge", run: eventbridge::request },
     Target { name: "schedule", run: eventbridge::schedule },
     Target { name: "firehose", run: firehose::request },
+    Target { name: "user-pool", run: cognito::request },
+    Target { name: "bucket-request", run: buckets::request },
+    Target { name: "bucket-document", run: buckets::document },
     Target { name: "bucket-notification", run: stator_object_events_service::state::fuzz::configuration },
     Target { name: "object-webhook", run: stator_object_events_service::state::fuzz::webhook },
     Target { name: "vtl", run: vtl::template },

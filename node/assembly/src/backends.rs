@@ -6,12 +6,14 @@ use stator_api_gateway_service::{Connections, control::Inspector};
 use stator_backup_service::{Archive, ErrorLog};
 use stator_cloudwatch_service::CustomMetrics;
 use stator_cluster::{Accelerators, PartitionClient};
+use stator_cognito_service::Cognito;
 use stator_environment::Network;
 use stator_faults_service::Faults;
 use stator_global_tables_service::Links;
 use stator_lambda_service::{Functions, Invoker};
 use stator_logs_service::Logs;
 use stator_oidc::Verifier;
+use stator_s3_store::ObjectStore;
 use stator_sns_service::AllowedHosts;
 use stator_step_functions_model::expressions::jsonata::Jsonata;
 use std::sync::Arc;
@@ -32,6 +34,10 @@ pub struct Backends {
     pub links: Option<Arc<Links>>,
     /// The backup archive. If `None`, backups, exports and imports are unavailable.
     pub archive: Option<Arc<Archive>>,
+    /// The objects of the buckets. If `None`, the node stores no objects.
+    pub objects: Option<Arc<ObjectStore>>,
+    /// The user pools. If `None`, the node does not serve Cognito.
+    pub cognito: Option<Arc<Cognito>>,
     /// The verifier of web identity tokens. If `None`, AssumeRoleWithWebIdentity is unavailable.
     pub oidc: Option<Arc<Verifier>>,
     /// The hosts that HTTP subscriptions of SNS may name.
@@ -60,6 +66,8 @@ impl Backends {
             metrics: None,
             links: None,
             archive: None,
+            objects: None,
+            cognito: None,
             oidc: None,
             webhook_hosts: AllowedHosts::default(),
             has_acme: false,
@@ -81,6 +89,8 @@ pub struct JobBackends {
     pub log: Arc<dyn ErrorLog>,
     pub jsonata: Arc<dyn Jsonata>,
     pub archive: Arc<Archive>,
+    /// The objects of the buckets, or `None` if the node stores no objects.
+    pub objects: Option<Arc<ObjectStore>>,
     /// The settings of the ACME client, or `None` if the node requests no certificates.
     pub acme: Option<AcmeSettings>,
     /// The fault rules, or `None` if the node does not allow faults.

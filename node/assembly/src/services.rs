@@ -10,7 +10,8 @@ use stator_api_gateway_service::{
 use stator_auto_scaling_service::handler::AutoScaling;
 use stator_backup_service::{Archive, handler::BackupOperations};
 use stator_cloudwatch_service::{CustomMetrics, handler::CloudWatch};
-use stator_cluster::{Accelerators, Node, PartitionClient};
+use stator_cluster::{Accelerators, Node, PartitionClient, Tables};
+use stator_cognito_service::{Cognito, handler::CognitoApi, public::OAuthApi};
 use stator_dax_service::handler::DaxControl;
 use stator_dynamodb_service::handler::Extension;
 use stator_environment::Buckets;
@@ -26,6 +27,7 @@ use stator_logs_service::{Logs, handler::LogsService};
 use stator_messaging::{Messages, Messaging};
 use stator_object_events_service::handler::S3;
 use stator_oidc::Verifier;
+use stator_s3_store::ObjectStore;
 use stator_scheduler_service::handler::Scheduler;
 use stator_sns_service::{AllowedHosts, handler::Sns};
 use stator_sqs_service::handler::Sqs;
@@ -69,8 +71,11 @@ pub(crate) struct HandlerContext<'a> {
     logs: Option<Guarded<Arc<Logs>>>,
     metrics: Option<Guarded<Arc<CustomMetrics>>>,
     archive: Option<Guarded<Arc<Archive>>>,
+    objects: Option<Guarded<Arc<ObjectStore>>>,
+    tables: Guarded<Arc<dyn Tables>>,
     executions: Option<Guarded<Arc<Executions>>>,
     public_apis: Option<(Guarded<Arc<Connections>>, Arc<Inspector>)>,
+    cognito: Option<Guarded<Arc<Cognito>>>,
     oidc: Option<Arc<Verifier>>,
     webhook_hosts: &'a AllowedHosts,
     has_acme: bool,
@@ -90,8 +95,11 @@ impl<'a> HandlerContext<'a> {
             logs: backends.logs.clone().map(Guarded::new),
             metrics: backends.metrics.clone().map(Guarded::new),
             archive: backends.archive.clone().map(Guarded::new),
+            objects: backends.objects.clone().map(Guarded::new),
+            tables: Guarded::new(deps.tables.clone()),
             executions: backends.workflows.as_ref().map(|workflows| Guarded::new(workflows.executions.clone())),
             public_apis: backends.public_apis.clone().map(|(open, inspector)| (Guarded::new(open), inspector)),
+            cognito: backends.cognito.clone().map(Guarded::new),
             oidc: backends.oidc.clone(),
             webhook_hosts: &backends.webhook_hosts,
             has_acme: backends.has_acme,
@@ -118,8 +126,12 @@ pub(crate) const SERVICES: &[ServiceDefinition] = &[
     CLUSTER_BACKUP,
     LOGS,
     TAGGING,
+    // Cognito must precede S3, which could take a pool's id in a path for the name of a bucket.
+    COGNITO,
     // S3 must precede the services that go by the path, because its paths start with the names of buckets.
     OBJECT_EVENTS,
+    // This claims every request that is signed for S3, so it follows the part of the API for notifications.
+    BUCKETS,
     LAMBDA,
     KMS,
     ACM,
@@ -202,6 +214,9 @@ const CLUSTER_BACKUP: ServiceDefinition = ServiceDefinition {
         if !on.backends.is_simulated {
             stator_cluster_backup_service::start_jobs(on.node, &on.backends.archive, on.registry);
         }
+        if let Some(objects) = &on.backends.objects {
+            objects.set_retention(stator_cluster_backup_service::RetainedObjects::new(on.node, &on.backends.archive));
+        }
     }),
     ..EMPTY
 };
@@ -230,7 +245,24 @@ const OBJECT_EVENTS: ServiceDefinition = ServiceDefinition {
         let buckets = on.backends.archive.buckets.clone();
         stator_object_events_service::start_jobs(on.jobs, on.messaging, buckets, on.registry);
     }),
-    add_handler: Some(|all, on| all.with(Arc::new(S3::new(on.messages.clone(), on.buckets())))),
+    add_handler: Some(|all, on| {
+        all.with(Arc::new(S3::new(
+            on.messages.clone(),
+            on.partition_client.clone(),
+            on.buckets(),
+            on.settings.allowed_hosts.clone(),
+        )))
+    }),
+    ..EMPTY
+};
+
+const BUCKETS: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_s3_model::state::register),
+    add_handler: Some(|all, on| {
+        let (Some(objects), tables) = (on.objects.clone(), on.tables.clone()) else { return all };
+        let (catalog, hosts) = (Box::new(move || tables.catalog()), on.settings.allowed_hosts.clone());
+        all.with(Arc::new(stator_s3_service::handler::S3 { objects, outside: on.buckets(), catalog, hosts }))
+    }),
     ..EMPTY
 };
 
@@ -243,6 +275,16 @@ const LAMBDA: ServiceDefinition = ServiceDefinition {
         stator_lambda_service::start_jobs(on.jobs, on.messaging, settings, invoker, destinations, faults, on.registry);
     }),
     add_handler: Some(|all, on| all.with(Arc::new(Lambda(on.functions.clone())))),
+    ..EMPTY
+};
+
+const COGNITO: ServiceDefinition = ServiceDefinition {
+    register_sections: Some(stator_cognito_model::state::register),
+    start_jobs: Some(|on| stator_cognito_service::start_jobs(on.jobs)),
+    add_handler: Some(|all, on| match on.cognito.clone() {
+        Some(cognito) => all.with(Arc::new(CognitoApi(cognito.clone()))).with(Arc::new(OAuthApi(cognito))),
+        None => all,
+    }),
     ..EMPTY
 };
 

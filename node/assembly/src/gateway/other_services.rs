@@ -108,7 +108,6 @@ fn advice(name: &str) -> String {
         "ecr" => return "Push images to a registry of your own (docs/services/images.md).".to_owned(),
         "route53" => return format!("{REMOVE} Create the records in your own DNS."),
         "cognito-identity" => "COGNITO_IDENTITY",
-        "cognito-idp" => "COGNITO_IDENTITY_PROVIDER",
         "secretsmanager" => "SECRETS_MANAGER",
         "ses" => "SES or AWS_ENDPOINT_URL_SESV2",
         "ssm" => "SSM",
@@ -126,10 +125,9 @@ fn cbor_error(text: &str) -> Response<ReplyBody> {
     response
 }
 
-/// Returns the signing name for a request to Cognito, whose sign-in operations are unsigned.
+/// Returns the signing name for a request to Cognito's identity pools, whose sign-in operations are unsigned.
 fn cognito_service(head: &request::Parts) -> Option<&'static str> {
     match head.headers.get("x-amz-target")?.to_str().ok()?.split_once('.')?.0 {
-        "AWSCognitoIdentityProviderService" => Some("cognito-idp"),
         "AWSCognitoIdentityService" => Some("cognito-identity"),
         _ => None,
     }

@@ -1,0 +1,124 @@
+//! The codes and invitations that users get by email.
+
+use crate::{
+    api::{
+        Answer,
+        generated::{CodeDeliveryDetailsType, errors},
+    },
+    operations::Context,
+    secrets,
+};
+use stator_aws::ErrorResponse;
+use stator_catalog::Secret;
+use stator_cognito_model::users::{Code, EMAIL, Purpose, User};
+use stator_mail::{Mail, MailError};
+
+// For each user and hour.
+const CODES_SENT_MAX: u32 = 10;
+const WRONG_CODES_MAX: u32 = 5;
+const HOUR_MS: u64 = 3_600_000;
+/// Stands for the code or the temporary password in a message.
+pub(crate) const PLACEHOLDER: &str = "{####}";
+
+/// A code that is to be sent once the user has been stored.
+pub(crate) struct NewCode {
+    code: String,
+    email: String,
+}
+
+fn limit_exceeded() -> ErrorResponse {
+    errors::LIMIT_EXCEEDED.response("Attempt limit exceeded, please try after some time.")
+}
+
+pub(crate) fn mismatch() -> ErrorResponse {
+    errors::CODE_MISMATCH.response("Invalid verification code provided, please try again.")
+}
+
+fn not_delivered(error: MailError) -> ErrorResponse {
+    errors::CODE_DELIVERY_FAILURE.response(error.to_string())
+}
+
+/// Fails if the node cannot send mail. Call it before a change that is useless without the mail.
+pub(crate) fn check_can_send(cx: &Context<'_>) -> Answer<()> {
+    if cx.cognito.mailer.can_send() { Ok(()) } else { Err(not_delivered(MailError::NotConfigured)) }
+}
+
+fn digest(cx: &Context<'_>, user: &User, code: &str) -> [u8; 32] {
+    secrets::digest(&cx.pool, "code", [&user.sub, code].concat().as_bytes())
+}
+
+/// Gives the user a code, which replaces an earlier one for this purpose.
+pub(crate) fn add(cx: &Context<'_>, user: &mut User, purpose: Purpose, email: String) -> Answer<NewCode> {
+    check_can_send(cx)?;
+    if user.codes_sent.get(cx.now_ms()) >= CODES_SENT_MAX {
+        return Err(limit_exceeded());
+    }
+    user.codes_sent.add(cx.now_ms());
+    let code = secrets::random_text(&*cx.cognito.environment.random, "0123456789", 6);
+    let expires_ms = cx.now_ms() + if purpose == Purpose::ResetPassword { HOUR_MS } else { 24 * HOUR_MS };
+    let stored = Code { digest: Secret(digest(cx, user, &code)), email: email.clone(), expires_ms };
+    user.codes.insert(purpose, stored);
+    Ok(NewCode { code, email })
+}
+
+/// Removes a correct code from the user, and returns the address that got it. For a wrong one, it counts the attempt
+/// and returns `None`: store the user before reporting the [`mismatch`].
+pub(crate) fn redeem(cx: &Context<'_>, user: &mut User, purpose: Purpose, given: &str) -> Answer<Option<String>> {
+    if user.wrong_codes.get(cx.now_ms()) >= WRONG_CODES_MAX {
+        return Err(limit_exceeded());
+    }
+    let expired = || errors::EXPIRED_CODE.response("Invalid code provided, please request a code again.");
+    match user.codes.get(&purpose) {
+        Some(code) if secrets::is_equal(code.digest.0, digest(cx, user, given)) => {
+            let code = user.codes.remove(&purpose).filter(|code| cx.now_ms() < code.expires_ms);
+            code.map(|code| Some(code.email)).ok_or_else(expired)
+        }
+        None if !cx.hides_user_existence() => Err(expired()),
+        _ => {
+            user.wrong_codes.add(cx.now_ms());
+            Ok(None)
+        }
+    }
+}
+
+async fn send_mail(cx: &Context<'_>, to: &str, subject: &str, body: &str) -> Answer<()> {
+    let mail = Mail { sender_id: &cx.pool.id, to, reply_to: cx.pool.settings.reply_to.as_deref(), subject, body };
+    cx.cognito.mailer.send(mail).await.map_err(not_delivered)
+}
+
+impl NewCode {
+    pub async fn send(self, cx: &Context<'_>) -> Answer<CodeDeliveryDetailsType> {
+        let template = &cx.pool.settings.verification;
+        let subject = template.subject.as_deref().unwrap_or("Your verification code");
+        let body = template.message.as_deref().unwrap_or("Your verification code is {####}.");
+        send_mail(cx, &self.email, subject, &body.replace(PLACEHOLDER, &self.code)).await?;
+        Ok(delivery(&self.email))
+    }
+}
+
+/// Sends a temporary password.
+pub(crate) async fn send_invitation(cx: &Context<'_>, user: &User, password: &str) -> Answer<()> {
+    let (Some(email), template) = (user.email(), &cx.pool.settings.invitation) else { return Ok(()) };
+    let subject = template.subject.as_deref().unwrap_or("Your temporary password");
+    let body = template.message.as_deref().unwrap_or("Your username is {username} and temporary password is {####}");
+    let name = if cx.pool.names.email_is_username { email } else { &user.username };
+    send_mail(cx, email, subject, &body.replace("{username}", name).replace(PLACEHOLDER, password)).await
+}
+
+fn delivery(email: &str) -> CodeDeliveryDetailsType {
+    let (name, domain) = email.rsplit_once('@').unwrap_or_default();
+    CodeDeliveryDetailsType {
+        attribute_name: Some(EMAIL.to_owned()),
+        delivery_medium: Some("EMAIL".to_owned()),
+        destination: Some(format!("{name:.1}***@{domain:.1}***")),
+    }
+}
+
+/// Returns the response for a user who gets no code, which `PreventUserExistenceErrors` makes look like any other.
+pub(crate) fn simulated_delivery(cx: &Context<'_>, name: &str) -> CodeDeliveryDetailsType {
+    if name.contains('@') {
+        return delivery(name);
+    }
+    let [letter, ..] = secrets::digest(&cx.pool, "delivery", cx.pool.names.normalize(name).as_bytes());
+    delivery(&format!("{name}@{}", char::from(b'a' + letter % 26)))
+}

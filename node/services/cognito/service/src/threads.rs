@@ -1,0 +1,55 @@
+//! Runs the modular powers of SRP and RSA, which anybody can cause, so that they cannot delay requests for tables.
+//!
+//! Each job gets a new thread, which costs far less than the job. The threads of `Environment::blocking` are not used,
+//! because they also write to the disk, and a thread cannot raise its priority again.
+
+use crate::{
+    api::{Answer, generated::errors},
+    unavailable,
+};
+use prometheus_client::metrics::counter::Counter;
+use stator_environment::{Environment, FairPool, Holder, os};
+use std::{thread, time::Duration};
+use tokio::sync::oneshot;
+
+/// The most jobs that wait or run. One user pool gets at most half.
+const JOBS_MAX: usize = 512;
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const NICE: i32 = 10;
+
+pub(crate) struct Threads {
+    environment: Environment,
+    admitted: FairPool,
+    running: FairPool,
+    /// Generating keys takes up to seconds, so it has its own slot.
+    pub key_generation: FairPool,
+    throttles: Counter,
+}
+
+impl Threads {
+    pub fn new(environment: Environment, throttles: Counter) -> Threads {
+        let threads = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+        let (admitted, running) = (FairPool::new(JOBS_MAX), FairPool::taking_turns(threads));
+        Threads { environment, admitted, running, key_generation: FairPool::taking_turns(1), throttles }
+    }
+
+    /// Runs a job for a user pool. Fails with `TooManyRequestsException` if it cannot start in time.
+    pub async fn run<T: Send + 'static>(&self, pool_id: &str, job: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
+        let holder = Holder::of(pool_id);
+        let throttled = || {
+            self.throttles.inc();
+            errors::TOO_MANY_REQUESTS.response("The user pool gets too many requests: try again later.")
+        };
+        let admitted = self.admitted.try_take(holder, 1).ok_or_else(throttled)?;
+        let running = self.environment.timeout(WAIT_MAX, self.running.take(holder, 1)).await.ok_or_else(throttled)?;
+        let (sender, result) = oneshot::channel();
+        let work = move || {
+            let _shares = (admitted, running);
+            // This fails only if the priority is already lower.
+            let _ = os::set_thread_nice(NICE);
+            drop(sender.send(job()));
+        };
+        thread::Builder::new().name("user-pools".to_owned()).spawn(work).map_err(unavailable)?;
+        result.await.map_err(unavailable)
+    }
+}
