@@ -251,7 +251,7 @@ def test_aws_host_name_of_every_service_leads_to_stator(node):
     # Before version 1.29, botocore uses these for SQS.
     urls += ["https://queue.amazonaws.com", f"https://{REGION}.queue.amazonaws.com"]
     assert all(urllib.parse.urlsplit(url).hostname.endswith(".amazonaws.com") for url in urls)
-    others = [f"https://s3.{REGION}.amazonaws.com", "https://dynamodb.eu-north-1.amazonaws.com"]
+    others = [f"https://ssm.{REGION}.amazonaws.com", "https://dynamodb.eu-north-1.amazonaws.com"]
     assert invoke(Function(node, CLIENT), urls=urls + others) == ["Stator"] * len(urls) + ["gaierror"] * 2
 
 

@@ -1,6 +1,7 @@
 //! Serves port 443 of each function's network namespace. Applications call APIs and function URLs by host name, and
 //! older SDKs call every service so, regardless of `AWS_ENDPOINT_URL`.
 
+use crate::user_pools::WithUserPools;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256,
@@ -19,6 +20,7 @@ use stator_cluster::Node;
 use stator_environment::BoxFuture;
 use stator_functions::{Endpoint, ForwardingEndpoint, HttpsEndpoint, Runner};
 use stator_gateway::PublicEndpoint;
+use stator_s3_model::state::Buckets;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, sync::watch};
 use tokio_rustls::TlsAcceptor;
@@ -30,14 +32,15 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The labels before `.REGION.amazonaws.com` in the endpoints of Stator's services. Source: AWS General Reference,
 /// "Service endpoints and quotas".
 const REGIONAL_ENDPOINTS: &str = "acm apigateway application-autoscaling dax dynamodb events firehose kinesis kms \
-    lambda logs monitoring scheduler sns sqs states streams.dynamodb sts sync-states tagging";
+    lambda logs monitoring s3 scheduler sns sqs states streams.dynamodb sts sync-states tagging \
+    cognito-idp issuer-cognito-idp";
 /// Like [`REGIONAL_ENDPOINTS`], for those that start with the account's id.
 const ACCOUNT_ENDPOINTS: [&str; 3] = ["control-kinesis", "data-kinesis", "ddb"];
 /// The labels before `.amazonaws.com` in the endpoints that have no region. `queue` is the former name of SQS, which
 /// botocore uses before version 1.29, also with a region in front.
-const GLOBAL_ENDPOINTS: [&str; 4] = ["cloudfront", "iam", "queue", "sts"];
+const GLOBAL_ENDPOINTS: [&str; 5] = ["cloudfront", "iam", "queue", "s3", "sts"];
 
-type SharedServer = Option<Arc<SandboxServer<DataPlane>>>;
+type SharedServer = Option<Arc<SandboxServer<WithUserPools<DataPlane>>>>;
 
 /// Serves functions and keeps their `/etc/hosts` current until it is dropped.
 pub struct SandboxHttps {
@@ -65,7 +68,7 @@ impl SandboxHttps {
     }
 
     /// Starts to serve APIs and function URLs. This continues after `public` has shut down.
-    pub fn serve(&self, public: &Server, handler: Arc<DataPlane>) {
+    pub fn serve(&self, public: &Server, handler: Arc<WithUserPools<DataPlane>>) {
         self.server.send_replace(Some(Arc::new(SandboxServer::new(public, self.tls.clone(), handler))));
     }
 }
@@ -136,11 +139,22 @@ pub fn service_hosts(node: &Node) -> Vec<String> {
     labels.chain([format!("{}.queue", identity.region)]).map(|label| label + ".amazonaws.com").collect()
 }
 
+/// Returns AWS's host names for the cluster's own buckets.
+fn bucket_hosts(node: &Node) -> Vec<String> {
+    let catalog = node.catalog();
+    let Some(identity) = catalog.identity() else { return Vec::new() };
+    let hosts =
+        |name: &str| [format!("{name}.s3.amazonaws.com"), format!("{name}.s3.{}.amazonaws.com", identity.region)];
+    catalog.section::<Buckets>().iter().flat_map(|bucket| hosts(&bucket.name)).collect()
+}
+
 async fn update_hosts(node: Arc<Node>, domain: Option<String>, endpoint: Arc<HttpsEndpoint>) {
     let (mut changes, mut written) = (node.catalog_changes(), (Vec::new(), Vec::new()));
     loop {
-        let apis = domain.as_ref().map(|domain| host_names(&node.catalog(), domain)).unwrap_or_default();
-        let names = (apis, service_hosts(&node));
+        let sources = [host_names, stator_cognito_service::public::host_names];
+        let apis =
+            domain.iter().flat_map(|domain| sources.map(|names| names(&node.catalog(), domain)).concat()).collect();
+        let names = (apis, [service_hosts(&node), bucket_hosts(&node)].concat());
         if names != written {
             if let Err(error) = tokio::task::block_in_place(|| endpoint.set_hosts(&names.0, &names.1)) {
                 tracing::warn!(%error, "cannot write /etc/hosts for functions, so they cannot resolve new APIs yet");

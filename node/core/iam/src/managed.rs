@@ -55,6 +55,8 @@ const WORKFLOW_READS: &str =
     "states:Describe* states:GetExecutionHistory states:List* states:ValidateStateMachineDefinition";
 const TAG_READS: &str = "tag:GetResources tag:GetTagKeys tag:GetTagValues";
 const S3_READS: &str = "s3:Get* s3:List* s3:Describe*";
+const USER_POOL_READS: &str =
+    "cognito-idp:AdminGet* cognito-idp:AdminList* cognito-idp:Describe* cognito-idp:Get* cognito-idp:List*";
 
 static POLICIES: LazyLock<BTreeMap<String, Entity>> = LazyLock::new(|| {
     let groups = [general(), lambda(), events(), apis(), workflows(), stator()];
@@ -108,7 +110,7 @@ fn general() -> Vec<Definition> {
         sts:GetAccessKeyInfo sqs:ReceiveMessage apigateway:GET cloudfront:Describe* cloudfront:Get* cloudfront:List*";
     let reads = [DYNAMODB_READS, STREAM_READS, IAM_READS, LAMBDA_READS, LOG_READS, S3_READS, ADMIN_READS, other_reads];
     let event_reads = [SQS_READS, SNS_READS, RULE_READS, SCHEDULE_READS, KINESIS_READS, FIREHOSE_READS];
-    let reads = [&reads[..], &event_reads, &[ACM_READS, WORKFLOW_READS, TAG_READS]].concat();
+    let reads = [&reads[..], &event_reads, &[ACM_READS, WORKFLOW_READS, TAG_READS, USER_POOL_READS]].concat();
     let function_reads = "lambda:ListFunctions lambda:ListEventSourceMappings lambda:GetFunctionConfiguration";
     let policy_reads = "iam:GetPolicy iam:GetPolicyVersion iam:GetRole";
     let topic_setup = "sns:CreateTopic sns:ListSubscriptions sns:ListSubscriptionsByTopic sns:ListTopics sns:Subscribe";
@@ -176,6 +178,8 @@ fn apis() -> Vec<Definition> {
     vec![
         ("AmazonAPIGatewayAdministrator", vec![allow(&["apigateway:*"])]),
         ("AmazonAPIGatewayInvokeFullAccess", vec![allow(&["execute-api:Invoke execute-api:ManageConnections"])]),
+        ("AmazonCognitoPowerUser", vec![allow(&["cognito-idp:* iam:ListRoles lambda:GetPolicy lambda:ListFunctions"])]),
+        ("AmazonCognitoReadOnly", vec![allow(&[USER_POOL_READS, "iam:ListRoles"])]),
         ("AWSCertificateManagerFullAccess", vec![allow(&["acm:*"])]),
         ("AWSCertificateManagerReadOnly", vec![allow(&[ACM_READS])]),
     ]
@@ -206,7 +210,7 @@ fn stator() -> Vec<Definition> {
         allow(&[
             "dynamodb:* dax:* lambda:* logs:* application-autoscaling:* kms:* s3:*",
             "sqs:* sns:* events:* scheduler:* kinesis:* firehose:* apigateway:* execute-api:* acm:* cloudfront:*",
-            "states:* cloudwatch:* tag:*",
+            "states:* cloudwatch:* tag:* cognito-idp:*",
         ]),
         // Functions could make no admin call before the cluster had IAM.
         allow_if(ADMIN_READS, json!({ "aws:PrincipalType": "User" })),

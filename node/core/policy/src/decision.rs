@@ -3,7 +3,10 @@
 //! Source: IAM User Guide, "Policy evaluation logic" for a single account, and "Troubleshoot access denied error
 //! messages".
 
-use crate::{Kind, Policy, Request, principals::Grantee, request::Evaluation, statement::Statement};
+use crate::{
+    Kind, Policy, Request, principals::Grantee, request::Evaluation, resources::without_end_of_key,
+    statement::Statement,
+};
 use std::sync::Arc;
 
 /// A policy, with the name under which explanations list it.
@@ -77,7 +80,7 @@ pub enum Denial {
 impl Denial {
     /// Returns AWS's message for the `AccessDenied` error.
     pub fn message(&self, request: &Request<'_>) -> String {
-        let (caller, action, resource) = (request.caller.arn(), request.action, request.resource);
+        let (caller, action, resource) = (request.caller.arn(), request.action, without_end_of_key(request.resource));
         let (Denial::Explicit(layer) | Denial::Implicit(layer)) = self;
         let (in_explicit, in_implicit) = match layer {
             Layer::Identity => ("an identity-based policy", "identity-based policy"),

@@ -72,7 +72,23 @@ const SINGLE_VALUED: &[&str] = &[
     "lambda:principal",
     "lambda:sourcefunctionarn",
     "lambda:vpcids",
+    "s3:authtype",
+    "s3:delimiter",
+    "s3:existingobjecttag/",
+    "s3:if-match",
+    "s3:if-none-match",
+    "s3:max-keys",
+    "s3:objectcreationoperation",
     "s3:prefix",
+    "s3:requestobjecttag/",
+    "s3:resourceaccount",
+    "s3:signatureversion",
+    "s3:x-amz-acl",
+    "s3:x-amz-content-sha256",
+    "s3:x-amz-copy-source",
+    "s3:x-amz-metadata-directive",
+    "s3:x-amz-server-side-encryption",
+    "s3:x-amz-storage-class",
     "sts:externalid",
     "sts:rolesessionname",
     "sts:sourceidentity",
@@ -92,7 +108,19 @@ const MULTIVALUED: &[&str] = &[
     "lambda:layer",
     "lambda:securitygroupids",
     "lambda:subnetids",
+    "s3:requestobjecttagkeys",
     "sts:transitivetagkeys",
+];
+
+/// The keys that name a caller or its origin, and that no anonymous request has.
+const CALLER_KEYS: &[&str] = &[
+    "aws:principalarn",
+    "aws:principalorgid",
+    "aws:principalservicename",
+    "aws:sourceaccount",
+    "aws:sourcearn",
+    "aws:sourceowner",
+    "aws:username",
 ];
 
 /// The claims of a web identity token that are supplied as `<issuer>:<claim>`.
@@ -119,7 +147,12 @@ impl Key {
 
     /// Returns whether the key's values are the keys of tags.
     pub(crate) fn has_tag_keys(&self) -> bool {
-        matches!(self.name.as_str(), "aws:tagkeys" | "sts:transitivetagkeys")
+        matches!(self.name.as_str(), "aws:tagkeys" | "s3:requestobjecttagkeys" | "sts:transitivetagkeys")
+    }
+
+    /// Returns whether only the requests of known callers can have this key.
+    pub(crate) fn names_caller(&self) -> bool {
+        CALLER_KEYS.contains(&self.name.as_str())
     }
 
     /// Returns whether any request to Stator can have this key.

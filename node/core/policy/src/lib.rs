@@ -37,6 +37,7 @@ pub use network::parse_network;
 pub use position::Position;
 pub use prepared::PreparedDecision;
 pub use request::{Context, EVERY_VALUE, Keys, Request, find_tag};
+pub use resources::s3_object_arn;
 pub use statement::StatementId;
 pub use warnings::Warning;
 
@@ -153,6 +154,16 @@ impl Policy {
     /// Returns the parts of the policy that are valid, but probably do not do what the author intends.
     pub fn warnings(&self) -> Vec<Warning> {
         self.statements.iter().flat_map(warnings::of_statement).collect()
+    }
+
+    /// Returns whether the policy may allow an anonymous request: an `Allow` is for everybody, and no condition
+    /// requires a key that only known callers have. Unlike at S3, a condition on the address does not prevent this.
+    pub fn is_public(&self) -> bool {
+        self.statements.iter().any(|statement| {
+            statement.is_allow
+                && statement.principals.as_ref().is_some_and(principals::Principals::allows_everybody)
+                && !statement.conditions.iter().any(|one| one.key.names_caller() && !one.holds_if_absent)
+        })
     }
 
     /// Returns the ARNs of the users and roles that `Principal` elements name, sorted and without duplicates.

@@ -80,6 +80,11 @@ impl Principals {
         }
     }
 
+    /// Returns whether an `Allow` with this element covers anonymous callers.
+    pub(crate) fn allows_everybody(&self) -> bool {
+        self.has_wildcard != self.is_negated
+    }
+
     fn find(&self, caller: &Caller) -> Option<Grantee> {
         let names = match caller.kind {
             CallerKind::Federated => &self.providers,

@@ -11,7 +11,8 @@ pub struct Request<'a> {
     /// The IAM action, such as `dynamodb:GetItem`.
     pub action: Action<'a>,
     /// The ARN of the accessed resource, or `*` for an action without one. An S3 ARN that ends in `*` stands for all
-    /// objects with that prefix: an `Allow` must cover all of them, and a `Deny` of any of them applies.
+    /// objects with that prefix: an `Allow` must cover all of them, and a `Deny` of any of them applies. For one
+    /// object, use [`s3_object_arn`](crate::s3_object_arn).
     pub resource: &'a str,
     /// The time of the request, in milliseconds since the Unix epoch.
     pub now_ms: u64,

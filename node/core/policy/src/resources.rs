@@ -10,6 +10,8 @@ use crate::{
 };
 
 const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
+/// Follows an object's key that ends in `*`, so that its ARN does not stand for a prefix.
+const END_OF_KEY: char = '\u{ffff}';
 /// The end of the ARN that stands for all executions of all state machines.
 const ALL_EXECUTIONS: &str = ":execution:*:*";
 /// Wildcards match colons, so a pattern for one of these types also matches the executions of a machine with that name.
@@ -64,7 +66,8 @@ impl Resources {
     }
 
     pub(crate) fn cover(&self, evaluation: &Evaluation<'_>, is_allow: bool) -> bool {
-        let (resource, is_forbidden_list) = (evaluation.request.resource, is_allow == self.is_negated);
+        let (resource, is_forbidden_list) =
+            (without_end_of_key(evaluation.request.resource), is_allow == self.is_negated);
         let mut is_listed = self.lists(resource, evaluation, is_forbidden_list);
         // Some S3 servers treat `a//b` and `/a/b` as `a/b`, so extra slashes must not avoid a forbidden resource.
         if is_forbidden_list && !is_listed && resource.starts_with(S3_ARN_PREFIX) && resource.contains("//") {
@@ -81,7 +84,8 @@ impl Resources {
         // A client chooses the path in this ARN. The wildcards of `*:*:API/*` must not extend to a colon in that path,
         // or `/admin/x:API/y` would be allowed in every other API.
         let escaped = if is_forbidden_list { None } else { escape_colons_in_path(resource) };
-        let s3_prefix = resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX));
+        let is_one_object = evaluation.request.resource.ends_with(END_OF_KEY);
+        let s3_prefix = resource.strip_suffix('*').filter(|prefix| prefix.starts_with(S3_ARN_PREFIX) && !is_one_object);
         let matches = |pattern: &Pattern| match (&escaped, s3_prefix) {
             (Some(escaped), _) => pattern.matches_arn(resource, budget) || pattern.matches(escaped, budget),
             (None, None) if is_forbidden_list && resource.ends_with(ALL_EXECUTIONS) => {
@@ -109,6 +113,20 @@ impl Resources {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.templates.iter().flat_map(Template::keys)
     }
+}
+
+/// Returns the [resource](crate::Request::resource) of a request for one object, in which `*` is no wildcard.
+pub fn s3_object_arn(bucket: &str, key: &str) -> String {
+    let mut arn = format!("{S3_ARN_PREFIX}{bucket}/{key}");
+    if key.ends_with(['*', END_OF_KEY]) {
+        arn.push(END_OF_KEY);
+    }
+    arn
+}
+
+/// Returns a request's resource without what [`s3_object_arn`] appended.
+pub(crate) fn without_end_of_key(resource: &str) -> &str {
+    resource.strip_suffix(END_OF_KEY).filter(|arn| arn.starts_with(S3_ARN_PREFIX)).unwrap_or(resource)
 }
 
 /// Returns the ARN of an API's method with `%3A` for each colon in its path, or `None` if there is no such colon.

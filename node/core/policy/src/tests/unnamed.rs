@@ -94,3 +94,11 @@ fn extra_slashes_in_an_s3_key_do_not_avoid_a_forbidden_resource() {
         }
     }
 }
+
+#[test]
+fn object_whose_key_ends_in_a_star_is_not_a_prefix() {
+    let (keys, arn) = (Keys::default(), crate::s3_object_arn("lake", "in*"));
+    assert!(is_allowed("Allow", r#""Resource": "arn:aws:s3:::lake/in${*}""#, &arn, &keys));
+    assert!(!is_allowed("Deny", r#""Resource": "arn:aws:s3:::lake/in${*}""#, &arn, &keys));
+    assert!(is_allowed("Deny", r#""Resource": "arn:aws:s3:::lake/inside""#, &arn, &keys));
+}

@@ -54,7 +54,7 @@ impl ChecksumAlgorithm {
     }
 }
 
-/// The checksum of an object or a part. It is displayed as in S3's API: in base64, and then `-PARTS` if it is composite.
+/// The checksum of an object or a part. It is displayed in base64, followed by `-PARTS` if it is composite.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Checksum {
     pub algorithm: ChecksumAlgorithm,

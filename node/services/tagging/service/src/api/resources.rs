@@ -101,6 +101,7 @@ fn has_type(arn: Arn<'_>, filter: &str) -> bool {
     service == arn.service
         && match service {
             // These ARNs have no type.
+            "s3" => expected == "bucket",
             "sns" => expected == "topic",
             "sqs" => expected == "queue",
             _ => {
