@@ -451,7 +451,6 @@ def test_unsupported_features_are_refused_by_name(api):
     own = {"restApiId": api.mock("GET /").deploy().id}
     for feature, operation, arguments in [
         ("client certificate", "generate_client_certificate", {}),
-        ("cognito", "create_authorizer", own | {"name": "a", "type": "COGNITO_USER_POOLS"}),
         ("canary", "create_deployment", own | {"stageName": "live", "canarySettings": {"percentTraffic": 5}}),
         ("sdk", "get_sdk", own | {"stageName": "live", "sdkType": "java"}),
         ("documentation", "create_documentation_part", own | {"location": {"type": "API"}, "properties": "{}"}),

@@ -19,4 +19,4 @@ mod verifier;
 pub use https::{HttpsFetcher, LoadTls};
 pub use keys::KeySet;
 pub use token::{Claims, TOKEN_BYTES_MAX, Token, TokenError};
-pub use verifier::{Fetcher, Verifier};
+pub use verifier::{Fetcher, LocalIssuers, Verifier};

@@ -34,8 +34,16 @@ pub trait Fetcher: Send + Sync + 'static {
     fn get(&self, url: Uri, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
+/// The issuers that the cluster itself runs, whose keys are never fetched.
+pub trait LocalIssuers: Send + Sync + 'static {
+    /// Returns the keys of `issuer`, or `None` if it is not local. Fails with `UnknownKey` if it certainly does not
+    /// exist, and with `IssuerUnavailable` if this node cannot tell.
+    fn keys<'a>(&'a self, issuer: &'a str) -> BoxFuture<'a, Option<Result<KeySet, TokenError>>>;
+}
+
 /// Verifies the tokens of any number of issuers.
 pub struct Verifier {
+    local: Option<Arc<dyn LocalIssuers>>,
     client: Arc<IssuerClient>,
     issuers: Mutex<BTreeMap<String, Arc<Issuer>>>,
 }
@@ -80,7 +88,13 @@ impl Verifier {
     /// Creates a verifier with an empty cache, and registers its metrics.
     pub fn new(environment: Environment, fetcher: Box<dyn Fetcher>, registry: &mut Registry) -> Verifier {
         let client = Arc::new(IssuerClient { environment, fetcher, metrics: Metrics::new(registry) });
-        Verifier { client, issuers: Mutex::default() }
+        Verifier { local: None, client, issuers: Mutex::default() }
+    }
+
+    /// Returns the verifier with `local` as the first source of keys.
+    #[must_use]
+    pub fn with_local_issuers(self, local: Arc<dyn LocalIssuers>) -> Verifier {
+        Verifier { local: Some(local), ..self }
     }
 
     /// Checks the token's signature and validity period, and returns its claims. Waits at most five seconds.
@@ -102,6 +116,11 @@ impl Verifier {
     }
 
     async fn keys(&self, token: &Token<'_>) -> Result<Arc<KeySet>, TokenError> {
+        if let Some(local) = &self.local
+            && let Some(keys) = local.keys(&token.claims.issuer).await
+        {
+            return keys.map(Arc::new);
+        }
         let (environment, issuer) = (&self.client.environment, self.issuer(&token.claims.issuer));
         let (cached, now) = (issuer.cached.lock().clone(), environment.clock.elapsed());
         if let Some(keys) = cached.keys_for(token, now, REFRESH_AGE) {

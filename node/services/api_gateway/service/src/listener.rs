@@ -27,7 +27,7 @@ pub use body::{Body, BodyError};
 pub use budget::{Budget, Reservation};
 pub use dialer::Dialer;
 pub(crate) use request::SourceVpce;
-pub use request::{Handler, Request, VpcEndpoint};
+pub use request::{Handler, Request, VpcEndpoint, source as request_source};
 pub use sandbox::SandboxServer;
 pub use server::{Server, Settings};
 pub use stator_sns_model::api::hosts::{AllowedHosts, HostPattern, IpNet};

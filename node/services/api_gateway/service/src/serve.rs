@@ -47,6 +47,7 @@ use stator_environment::{Environment, FairPool, Tasks};
 use stator_gateway::{Gateway, PublicEndpoint, PublicService, RoleClient};
 use stator_lambda_service::Functions;
 use stator_logs_service::Logs;
+use stator_oidc::LocalIssuers;
 use std::{
     sync::{
         Arc, Weak,
@@ -74,6 +75,8 @@ pub struct DataPlaneDeps {
     pub functions: Arc<Functions>,
     pub logs: Arc<Logs>,
     pub upstream: Upstream,
+    /// The cluster's user pools.
+    pub local_issuers: Arc<dyn LocalIssuers>,
     /// Runs WebSockets and the conversion of bodies, which serve only public clients.
     pub tasks: Arc<dyn Tasks>,
     pub connections: Arc<Connections>,
@@ -130,7 +133,7 @@ impl DataPlane {
             socket_limits: deps.socket_limits,
             endpoints: Endpoints::new(gateway.clone()),
             limits: Limits::start(&node, registry),
-            authorizers: Authorizers::new(environment.clone(), upstream.clone(), registry),
+            authorizers: Authorizers::new(environment.clone(), upstream.clone(), deps.local_issuers, registry),
             responses: Cache::new(RESPONSE_CACHE_BYTES_MAX),
             cpu_pool: CpuPool::new(environment.clone()),
             roles: RoleClient::new(SERVICE_PRINCIPAL, SESSION_NAME),

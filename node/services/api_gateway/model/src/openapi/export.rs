@@ -204,7 +204,7 @@ impl Exporter<'_> {
             json!({ "type": "oauth2", "flows": {} })
         } else {
             let header = sources.iter().find_map(|source| source.split_once("request.header."));
-            let auth_type = authorizer.auth_type.as_deref().or(is_rest.then_some("custom"));
+            let auth_type = is_rest.then(|| authorizer.auth_type()).or(authorizer.auth_type.as_deref());
             header_scheme(header.map_or("Unused", |(_, name)| name), auth_type)
         };
         if self.options.authorizers {
@@ -216,9 +216,10 @@ impl Exporter<'_> {
                 "authorizerPayloadFormatVersion" => format,
                 "authorizerResultTtlInSeconds" => (!is_jwt).then_some(authorizer.result_ttl_s),
                 "enableSimpleResponses" => authorizer.simple_responses.then_some(true),
-                "identitySource" => (authorizer.kind != AuthorizerType::Token).then(|| sources.join(",")),
+                "identitySource" => (is_jwt || authorizer.kind == AuthorizerType::Request).then(|| sources.join(",")),
                 "identityValidationExpression" => authorizer.identity_validation_expression,
                 "jwtConfiguration" => object! { "issuer" => authorizer.issuer, "audience" => authorizer.audiences },
+                "providerARNs" => authorizer.provider_arns,
             };
         }
         scheme

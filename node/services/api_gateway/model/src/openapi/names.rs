@@ -32,8 +32,12 @@ pub const PASSTHROUGH_BEHAVIORS: Names<PassthroughBehavior> = &[
 pub const CONTENT_HANDLINGS: Names<ContentHandling> =
     &[("CONVERT_TO_TEXT", ContentHandling::ConvertToText), ("CONVERT_TO_BINARY", ContentHandling::ConvertToBinary)];
 pub const PAYLOAD_FORMATS: Names<PayloadFormat> = &[("1.0", PayloadFormat::V1), ("2.0", PayloadFormat::V2)];
-pub const AUTHORIZER_TYPES: Names<AuthorizerType> =
-    &[("token", AuthorizerType::Token), ("request", AuthorizerType::Request), ("jwt", AuthorizerType::Jwt)];
+pub const AUTHORIZER_TYPES: Names<AuthorizerType> = &[
+    ("token", AuthorizerType::Token),
+    ("request", AuthorizerType::Request),
+    ("jwt", AuthorizerType::Jwt),
+    ("cognito_user_pools", AuthorizerType::Cognito),
+];
 
 pub const REQUEST_PATH: &str = "method.request.path.";
 pub const REQUEST_HEADER: &str = "method.request.header.";

@@ -137,7 +137,7 @@ fn import_of_unenforceable_or_unknown_setting_fails() {
     ] {
         assert_refused(ApiKind::Rest, &REST.replace(from, to), reason);
     }
-    assert_refused(ApiKind::Rest, &CHALICE.replace("\"token\"", "\"cognito_user_pools\""), "Cognito");
+    assert_refused(ApiKind::Rest, &CHALICE.replace("\"token\"", "\"cognito_user_pools\""), "providerARNs");
     assert_refused(ApiKind::Http, &HTTP.replace("[function: []]", "[function: [], jwt: []]"), "only one authorizer");
     assert_refused(ApiKind::Http, &HTTP.replace("allowOrigins", "allowOrigin"), "allowOrigin in");
     assert_refused(ApiKind::Http, &HTTP.replace("-cors", "-policy"), "x-amazon-apigateway-policy");

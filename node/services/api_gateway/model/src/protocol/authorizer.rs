@@ -1,22 +1,28 @@
-//! Lambda and JWT authorizers. The caller invokes functions, verifies signatures and caches the results.
+//! Lambda, JWT and Cognito authorizers. The caller invokes functions, verifies signatures and caches the results.
 //!
 //! Source: API Gateway Developer Guide, "Use API Gateway Lambda authorizers" and "Control access to HTTP APIs".
 
+mod cognito;
 mod jwt;
 mod lambda;
 #[cfg(test)]
 mod tests;
 
+pub use cognito::{CognitoAuthorizer, TrustedIssuer};
 pub(crate) use jwt::bearer_challenge;
 pub use jwt::{JwtAuthorizer, JwtClaims};
 pub use lambda::{AuthorizerResponse, LambdaAuthorizer};
 
 use crate::{
     protocol::{Context, GatewayError, context::check_variable, request::are_header_aliases},
-    state::ControlError,
+    state::{Authorizer, ControlError},
 };
 use http::HeaderName;
+use regex_lite::{Regex, RegexBuilder};
 use std::borrow::Cow;
+
+/// The maximum size of a compiled validation expression. It bounds the work for each byte of a token.
+const REGEX_BYTES_MAX: usize = 64 << 10;
 
 /// A part of a request that identifies the client.
 #[derive(Debug)]
@@ -62,6 +68,23 @@ impl IdentitySource {
             .filter(|value| !value.is_empty() && !value.contains(char::REPLACEMENT_CHARACTER))
             .ok_or(GatewayError::Unauthorized)
     }
+
+    /// Like [`read`](IdentitySource::read), for a token with an optional `Bearer`, which it removes.
+    fn read_token<'c>(&self, context: &'c Context<'_>) -> Result<&'c str, GatewayError> {
+        // An owned value has replacement characters or is computed, so it is not a token.
+        let Cow::Borrowed(value) = self.read(context)? else { return Err(GatewayError::Unauthorized) };
+        let bearer = value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        Ok(bearer.map_or(value, |(_, token)| token))
+    }
+}
+
+/// Compiles the authorizer's validation expression, if it has one, to match a whole text.
+fn validation_pattern(authorizer: &Authorizer) -> Result<Option<Regex>, ControlError> {
+    let pattern = authorizer.identity_validation_expression.as_ref().filter(|pattern| !pattern.is_empty());
+    pattern
+        .map(|pattern| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(REGEX_BYTES_MAX).build())
+        .transpose()
+        .map_err(|error| ControlError::BadRequest(format!("Invalid identity validation expression: {error}")))
 }
 
 fn exactly_one<T>(mut values: impl Iterator<Item = T>) -> Option<T> {

@@ -96,6 +96,10 @@ pub enum AuthorizerOutput {
         claims: Map<String, Value>,
         scopes: Option<Vec<String>>,
     },
+    /// The claims of a user pool's verified token, each as a string.
+    Cognito {
+        claims: Map<String, Value>,
+    },
 }
 
 /// The result of a request, as far as it is known.
@@ -254,7 +258,7 @@ impl<'a> Context<'a> {
         let value = match self.authorizer.as_deref()? {
             AuthorizerOutput::Lambda { principal_id: Some(id), .. } if name == "principalId" => return Some(id.into()),
             AuthorizerOutput::Lambda { context, .. } => context.get(name)?,
-            AuthorizerOutput::Jwt { claims, .. } => {
+            AuthorizerOutput::Jwt { claims, .. } | AuthorizerOutput::Cognito { claims } => {
                 claims.get(name.trim_start_matches("jwt.").strip_prefix("claims.")?)?
             }
         };
@@ -293,6 +297,9 @@ impl<'a> Context<'a> {
         if let Some(AuthorizerOutput::Lambda { principal_id, context }) = self.authorizer.as_deref() {
             json["authorizer"] = context.clone().into();
             json["authorizer"]["principalId"] = principal_id.clone().into();
+        }
+        if let Some(AuthorizerOutput::Cognito { claims }) = self.authorizer.as_deref() {
+            json["authorizer"]["claims"] = claims.clone().into();
         }
         json
     }

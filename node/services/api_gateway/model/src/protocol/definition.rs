@@ -3,7 +3,7 @@
 use crate::{
     protocol::{
         Context, GatewayError, Request, StageContext,
-        authorizer::{JwtAuthorizer, LambdaAuthorizer},
+        authorizer::{CognitoAuthorizer, JwtAuthorizer, LambdaAuthorizer},
         integration::{self, CompiledIntegration},
         mapping::{Direction, Expression, GatewayResponses, Message, invalid, misconfigured},
         policy::ResourcePolicy,
@@ -51,6 +51,7 @@ pub enum Authorization {
     Iam,
     Lambda(Arc<LambdaAuthorization>),
     Jwt(Arc<JwtAuthorizer>),
+    Cognito(Arc<CognitoAuthorizer>),
 }
 
 /// A Lambda authorizer with its function.
@@ -150,7 +151,11 @@ pub(crate) fn locate(error: ControlError, part: &str, name: &str) -> ControlErro
 }
 
 fn compile_authorizer(authorizer: &Authorizer, kind: ApiKind) -> Result<Authorization, ControlError> {
+    if authorizer.kind != AuthorizerType::Cognito && !authorizer.provider_arns.is_empty() {
+        return Err(invalid("Provider ARNs need the type COGNITO_USER_POOLS."));
+    }
     match (kind, authorizer.kind) {
+        (ApiKind::Http, AuthorizerType::Cognito) => Err(ControlError::unsupported("Cognito authorizers in HTTP APIs")),
         (ApiKind::Rest, AuthorizerType::Jwt) => Err(ControlError::unsupported("JWT authorizers in REST APIs")),
         (ApiKind::Http, AuthorizerType::Token) => Err(ControlError::unsupported("TOKEN authorizers in HTTP APIs")),
         (ApiKind::Http, AuthorizerType::Jwt) => {
@@ -166,6 +171,7 @@ fn compile_authorizer(authorizer: &Authorizer, kind: ApiKind) -> Result<Authoriz
         _ if authorizer.result_ttl_s > RESULT_TTL_S_MAX => {
             Err(invalid(format!("The result TTL can be at most {RESULT_TTL_S_MAX} seconds.")))
         }
+        (_, AuthorizerType::Cognito) => Ok(Authorization::Cognito(Arc::new(CognitoAuthorizer::new(authorizer)?))),
         _ if authorizer.simple_responses && authorizer.payload_format != PayloadFormat::V2 => {
             Err(invalid("Simple responses need the payload format version 2.0."))
         }
@@ -188,17 +194,18 @@ fn authorization(
     if kind == ApiKind::Http && route.api_key_required {
         return Err(ControlError::unsupported("API keys in HTTP APIs"));
     }
-    if !route.scopes.is_empty() && route.authorization != AuthorizationType::Jwt {
-        return Err(invalid("Authorization scopes need a JWT authorizer."));
+    if !route.scopes.is_empty() && !matches!(route.authorization, AuthorizationType::Jwt | AuthorizationType::Cognito) {
+        return Err(invalid("Authorization scopes need a JWT or Cognito authorizer."));
     }
     match (route.authorization, route.authorizer_id.as_ref().map(|id| authorizers.get(id))) {
         (AuthorizationType::None, None) => Ok(Authorization::None),
         (AuthorizationType::Iam, None) => Ok(Authorization::Iam),
         (AuthorizationType::Custom, Some(Some(found @ Authorization::Lambda(_))))
+        | (AuthorizationType::Cognito, Some(Some(found @ Authorization::Cognito(_))))
         | (AuthorizationType::Jwt, Some(Some(found @ Authorization::Jwt(_)))) => Ok(found.clone()),
         _ => Err(invalid(
             "The authorization type and the authorizer disagree: CUSTOM needs an existing Lambda authorizer, JWT an \
-             existing JWT authorizer, and other types none.",
+             existing JWT authorizer, COGNITO_USER_POOLS an existing Cognito authorizer, and other types none.",
         )),
     }
 }

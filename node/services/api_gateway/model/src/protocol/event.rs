@@ -153,6 +153,7 @@ fn write_caller_v1(out: &mut Object, context: &Context<'_>) {
             out.field("claims", claims);
             out.field("scopes", scopes);
         }
+        AuthorizerOutput::Cognito { claims } => out.field("claims", claims),
     });
 }
 
@@ -222,7 +223,7 @@ fn write_authorizer_v2(out: &mut Object, context: &Context<'_>) {
             out.field("userId", &iam.user_id);
             out.raw(r#""cognitoIdentity":null,"principalOrgId":null"#);
         }),
-        (None, None) => {}
+        (None, None) | (Some(AuthorizerOutput::Cognito { .. }), _) => {}
     }
 }
 

@@ -93,6 +93,7 @@ pub enum AuthorizationType {
     /// A Lambda authorizer.
     Custom,
     Jwt,
+    Cognito,
 }
 
 /// A response that a method of a REST API declares.
@@ -193,7 +194,7 @@ impl IntegrationResponse {
     }
 }
 
-/// A Lambda or JWT authorizer.
+/// A Lambda, JWT or Cognito authorizer.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Authorizer {
@@ -212,8 +213,18 @@ pub struct Authorizer {
     pub simple_responses: bool,
     pub issuer: Option<String>,
     pub audiences: Vec<String>,
+    /// Cognito: the ARNs of user pools, or of IAM's OpenID Connect providers.
+    pub provider_arns: Vec<String>,
     /// REST: a label for OpenAPI documents, without effect.
     pub auth_type: Option<String>,
+}
+
+impl Authorizer {
+    /// Returns the `authType` of a REST API's authorizer.
+    pub fn auth_type(&self) -> &str {
+        let default = if self.kind == AuthorizerType::Cognito { "cognito_user_pools" } else { "custom" };
+        self.auth_type.as_deref().unwrap_or(default)
+    }
 }
 
 /// The input of an authorizer.
@@ -223,6 +234,7 @@ pub enum AuthorizerType {
     Token,
     Request,
     Jwt,
+    Cognito,
 }
 
 /// A JSON Schema (draft 4) for the bodies of a REST API.

@@ -1,4 +1,4 @@
-//! Lambda authorizers.
+//! Lambda and Cognito authorizers.
 
 use crate::{
     state::{Api, Authorizer, AuthorizerType, Part, Transaction},
@@ -9,8 +9,11 @@ use crate::{
     },
 };
 
-pub const COGNITO: &str = "Cognito user pools";
-const TYPES: Names<AuthorizerType> = Names(&[("TOKEN", AuthorizerType::Token), ("REQUEST", AuthorizerType::Request)]);
+const TYPES: Names<AuthorizerType> = Names(&[
+    ("TOKEN", AuthorizerType::Token),
+    ("REQUEST", AuthorizerType::Request),
+    ("COGNITO_USER_POOLS", AuthorizerType::Cognito),
+]);
 const DEFAULT_TTL_S: u64 = 300;
 
 fn find<'a>(api: &'a Api, id: &str) -> Result<&'a Authorizer> {
@@ -18,7 +21,6 @@ fn find<'a>(api: &'a Api, id: &str) -> Result<&'a Authorizer> {
 }
 
 fn parse_type(name: &str) -> Result<AuthorizerType> {
-    refuse_if(name == "COGNITO_USER_POOLS", COGNITO)?;
     refuse_if(name == "JWT", "JWT authorizers in REST APIs")?;
     TYPES.parse(name)
 }
@@ -34,7 +36,6 @@ pub fn create(
     input: wire::CreateAuthorizerRequest,
     transaction: &mut Transaction,
 ) -> Result<wire::Authorizer> {
-    refuse_if(input.provider_arns.is_some_and(|arns| !arns.is_empty()), COGNITO)?;
     let mut authorizer = Authorizer {
         name: input.name,
         kind: parse_type(&input.r#type)?,
@@ -42,6 +43,7 @@ pub fn create(
         credentials: non_empty(input.authorizer_credentials),
         identity_validation_expression: non_empty(input.identity_validation_expression),
         result_ttl_s: input.authorizer_result_ttl_in_seconds.unwrap_or(DEFAULT_TTL_S),
+        provider_arns: input.provider_arns.unwrap_or_default(),
         auth_type: non_empty(input.auth_type),
         ..Authorizer::default()
     };
@@ -71,7 +73,7 @@ pub fn update(api: &mut Api, input: wire::UpdateAuthorizerRequest) -> Result<wir
             "authorizerResultTtlInSeconds" => authorizer.result_ttl_s = patch.integer()?,
             "identitySource" => set_identity_source(&mut authorizer, patch.optional()),
             "identityValidationExpression" => authorizer.identity_validation_expression = patch.optional(),
-            "providerARNs" => refuse_if(!patch.is_remove, COGNITO)?,
+            "providerARNs" => patch.apply_value_to_list(&mut authorizer.provider_arns),
             _ => return Err(patch.invalid_path()),
         }
     }
@@ -99,7 +101,7 @@ fn store(api: &mut Api, id: String, authorizer: Authorizer) -> Result<wire::Auth
 fn describe(id: &str, authorizer: &Authorizer) -> wire::Authorizer {
     let sources = authorizer.identity_source_text.clone().unwrap_or_else(|| authorizer.identity_sources.join(","));
     wire::Authorizer {
-        auth_type: Some(authorizer.auth_type.as_deref().unwrap_or("custom").into()),
+        auth_type: Some(authorizer.auth_type().into()),
         authorizer_credentials: authorizer.credentials.clone(),
         authorizer_result_ttl_in_seconds: Some(authorizer.result_ttl_s),
         authorizer_uri: authorizer.uri.clone(),
@@ -107,6 +109,7 @@ fn describe(id: &str, authorizer: &Authorizer) -> wire::Authorizer {
         identity_source: non_empty(Some(sources)),
         identity_validation_expression: authorizer.identity_validation_expression.clone(),
         name: Some(authorizer.name.clone()),
+        provider_arns: Some(authorizer.provider_arns.clone()).filter(|arns| !arns.is_empty()),
         r#type: TYPES.name(authorizer.kind),
     }
 }

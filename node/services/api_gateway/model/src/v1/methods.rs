@@ -3,8 +3,7 @@
 use crate::{
     state::{ANY_METHOD, Api, AuthorizationType, MethodResponse, Part, Route, Transaction, method_id},
     v1::{
-        authorizers::COGNITO,
-        error::{Result, conflict_if, not_found, refuse_if, require},
+        error::{Result, conflict_if, not_found, require},
         generated as wire, integrations, models, patch, resources,
         values::{Names, non_empty, non_empty_map, one_of},
     },
@@ -15,10 +14,10 @@ pub const AUTHORIZATION_TYPES: Names<AuthorizationType> = Names(&[
     ("NONE", AuthorizationType::None),
     ("AWS_IAM", AuthorizationType::Iam),
     ("CUSTOM", AuthorizationType::Custom),
+    ("COGNITO_USER_POOLS", AuthorizationType::Cognito),
 ]);
 pub const STATUS_CODE: &str = "Response status code";
 const METHOD: &str = "Method identifier";
-const SCOPES: &str = "authorization scopes in REST APIs";
 
 pub fn find<'a>(api: &'a Api, resource_id: &str, method: &str) -> Result<&'a Route> {
     resources::path_of(api, resource_id)?;
@@ -30,11 +29,6 @@ pub fn find_mut<'a>(api: &'a mut Api, resource_id: &str, method: &str) -> Result
     api.definition.routes.get_mut(&method_id(resource_id, method)).ok_or_else(|| not_found(METHOD))
 }
 
-fn parse_authorization(name: &str) -> Result<AuthorizationType> {
-    refuse_if(name == "COGNITO_USER_POOLS", COGNITO)?;
-    AUTHORIZATION_TYPES.parse(name)
-}
-
 pub fn put(api: &mut Api, input: wire::PutMethodRequest, transaction: &Transaction) -> Result<wire::Method> {
     let id = method_id(&input.resource_id, &input.http_method);
     conflict_if(api.definition.routes.contains_key(&id), "Method already exists for this resource")?;
@@ -42,8 +36,9 @@ pub fn put(api: &mut Api, input: wire::PutMethodRequest, transaction: &Transacti
         method: one_of(&input.http_method, HTTP_METHODS)?,
         path: resources::path_of(api, &input.resource_id)?.clone(),
         resource_id: Some(input.resource_id),
-        authorization: parse_authorization(&input.authorization_type)?,
+        authorization: AUTHORIZATION_TYPES.parse(&input.authorization_type)?,
         authorizer_id: non_empty(input.authorizer_id),
+        scopes: input.authorization_scopes.unwrap_or_default(),
         api_key_required: input.api_key_required.unwrap_or_default(),
         operation_name: non_empty(input.operation_name),
         request_parameters: input.request_parameters.unwrap_or_default(),
@@ -51,7 +46,6 @@ pub fn put(api: &mut Api, input: wire::PutMethodRequest, transaction: &Transacti
         validator_id: non_empty(input.request_validator_id),
         ..Route::default()
     };
-    refuse_if(input.authorization_scopes.is_some_and(|scopes| !scopes.is_empty()), SCOPES)?;
     store(api, id, route, transaction)
 }
 
@@ -63,9 +57,9 @@ pub fn update(api: &mut Api, input: wire::UpdateMethodRequest, transaction: &Tra
     let mut route = find(api, &input.resource_id, &input.http_method)?.clone();
     for patch in patch::parse(input.patch_operations)? {
         match patch.split() {
-            ("authorizationType", "") => route.authorization = parse_authorization(&patch.value)?,
+            ("authorizationType", "") => route.authorization = AUTHORIZATION_TYPES.parse(&patch.value)?,
             ("authorizerId", "") => route.authorizer_id = patch.optional(),
-            ("authorizationScopes", "") => refuse_if(!patch.is_remove, SCOPES)?,
+            ("authorizationScopes", "") => patch.apply_value_to_list(&mut route.scopes),
             ("apiKeyRequired", "") => route.api_key_required = patch.boolean()?,
             ("operationName", "") => route.operation_name = patch.optional(),
             ("requestParameters", _) => patch.apply_to_flags(&mut route.request_parameters)?,
@@ -86,14 +80,14 @@ pub fn delete(api: &mut Api, input: wire::DeleteMethodRequest) -> Result<()> {
 }
 
 fn store(api: &mut Api, id: String, mut route: Route, transaction: &Transaction) -> Result<wire::Method> {
-    if route.authorization == AuthorizationType::Custom {
+    if matches!(route.authorization, AuthorizationType::Custom | AuthorizationType::Cognito) {
         let exists = route.authorizer_id.as_ref().is_some_and(|id| api.definition.authorizers.contains_key(id));
-        require(exists, "Invalid authorizer ID specified. The authorization type CUSTOM needs an authorizer")?;
+        require(exists, "Invalid authorizer ID specified. This authorization type needs an authorizer")?;
     } else {
         // The authorizer would not run, so refuse a new one, and drop the one of the method's earlier type.
         let earlier = api.definition.routes.get(&id).and_then(|earlier| earlier.authorizer_id.as_ref());
         let is_new = route.authorizer_id.is_some() && route.authorizer_id.as_ref() != earlier;
-        require(!is_new, "An authorizer runs only with the authorization type CUSTOM. Set it, or omit authorizerId")?;
+        require(!is_new, "An authorizer needs the authorization type CUSTOM or COGNITO_USER_POOLS")?;
         route.authorizer_id = None;
     }
     let has_validator = route.validator_id.as_ref().is_none_or(|id| api.definition.validators.contains_key(id));
@@ -128,7 +122,7 @@ pub fn describe(api: &Api, route: &Route, transaction: &Transaction) -> wire::Me
     let responses = route.responses.iter().map(|(code, response)| (code.clone(), describe_response(code, response)));
     wire::Method {
         api_key_required: Some(route.api_key_required),
-        authorization_scopes: None,
+        authorization_scopes: Some(route.scopes.clone()).filter(|scopes| !scopes.is_empty()),
         authorization_type: AUTHORIZATION_TYPES.name(route.authorization),
         authorizer_id: route.authorizer_id.clone(),
         http_method: Some(route.method.clone()),

@@ -20,6 +20,7 @@ const ADDABLE_MEMBERS: &str = "apiStages authorizationScopes providerARNs stages
 
 /// One patch operation. Where `add` is allowed, it has the same effect as `replace`.
 pub struct Patch {
+    is_add: bool,
     pub is_remove: bool,
     /// The path without its leading slash.
     pub path: String,
@@ -43,7 +44,7 @@ impl Patch {
         require(op != "add" || is_addable, &format!("Invalid patch operation 'add' for '/{path}'. Use 'replace'"))?;
         let (is_remove, element) = (op == "remove", operation.value.unwrap_or_default());
         let value = if is_remove { String::new() } else { element.clone() };
-        Ok(Patch { is_remove, path: path.into(), value, element })
+        Ok(Patch { is_add: op == "add", is_remove, path: path.into(), value, element })
     }
 
     /// Returns the first segment of the path, and the rest, which may be empty.
@@ -117,6 +118,14 @@ impl Patch {
             flags.insert(self.key()?, !self.value.is_empty() && self.boolean()?);
         }
         Ok(())
+    }
+
+    /// Adds or removes the element that is the operation's value. `replace` makes it the only one, and `remove` without
+    /// a value empties the list.
+    pub fn apply_value_to_list(&self, list: &mut Vec<String>) {
+        let keeps_others = self.is_add || (self.is_remove && !self.element.is_empty());
+        list.retain(|element| keeps_others && *element != self.element);
+        list.extend(self.optional());
     }
 
     /// Adds or removes the element that the path names. If there is a value, it replaces the element.

@@ -162,7 +162,7 @@ fn update_with_an_invalid_or_unsupported_patch_changes_nothing() {
         ("STAGE", "/*/*/throttling/rateLimit", "NaN", "number"),
         ("STAGE", "/deploymentId", "missing", "deployment"),
         ("STAGE", "/clientCertificateId", "a", "client certificates"),
-        ("PETS/methods/GET", "/authorizationType", "COGNITO_USER_POOLS", "Cognito"),
+        ("PETS/methods/GET", "/authorizationType", "COGNITO_USER_POOLS", "authorizer"),
         ("PETS/methods/GET", "/authorizationType", "CUSTOM", "authorizer"),
         ("PETS/methods/GET", "/authorizationScopes", "admin", "scopes"),
         ("PETS/methods/GET/integration", "/integrationTarget", "a", "integrationTarget"),

@@ -97,7 +97,7 @@ impl Request {
 ///
 /// Each proxy appends its peer, so the client is the last entry that is not a trusted proxy. If that entry is malformed
 /// the result is `None`, because the proxy's own address might pass a resource policy.
-fn source(headers: &HeaderMap, peer: IpAddr, proxies: &[IpNet]) -> Option<(IpAddr, Option<bool>)> {
+pub fn source(headers: &HeaderMap, peer: IpAddr, proxies: &[IpNet]) -> Option<(IpAddr, Option<bool>)> {
     let is_trusted = |address: IpAddr| proxies.iter().any(|range| range.contains(&address));
     if !is_trusted(peer) {
         return Some((peer, None));

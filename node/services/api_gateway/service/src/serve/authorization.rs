@@ -1,4 +1,4 @@
-//! IAM authorization, Lambda authorizers and JWT authorizers.
+//! IAM authorization, and Lambda, JWT and Cognito authorizers.
 //!
 //! The caches hold policies and claims, not decisions, so every request is evaluated for its own route and time.
 
@@ -16,7 +16,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use serde::Serialize;
 use stator_api_gateway_model::protocol::{
     Context, GatewayError, StageContext,
-    authorizer::{AuthorizerResponse, JwtAuthorizer, JwtClaims},
+    authorizer::{AuthorizerResponse, CognitoAuthorizer, JwtAuthorizer, JwtClaims, TrustedIssuer},
     context::IamIdentity,
     definition::LambdaAuthorization,
     policy::INVOKE,
@@ -26,9 +26,10 @@ use stator_api_gateway_model::protocol::{
 use stator_aws::Error;
 use stator_environment::{BoxFuture, Environment};
 use stator_gateway::{Peer, PublicCaller};
+use stator_iam::Iam;
 use stator_item::Uuid;
 use stator_lambda_service::{HttpEvent, HttpInvokeError};
-use stator_oidc::{Fetcher, Token, TokenError, Verifier};
+use stator_oidc::{Fetcher, LocalIssuers, Token, TokenError, Verifier};
 use stator_policy::Action;
 use std::{sync::Arc, time::Duration};
 
@@ -68,13 +69,20 @@ pub struct Authorizers {
     responses: Cache<AuthorizerResponse>,
     tokens: Cache<JwtClaims>,
     verifier: Verifier,
+    local: Arc<dyn LocalIssuers>,
 }
 
 impl Authorizers {
-    pub fn new(environment: Environment, upstream: Upstream, registry: &mut Registry) -> Authorizers {
+    pub fn new(
+        environment: Environment,
+        upstream: Upstream,
+        local: Arc<dyn LocalIssuers>,
+        registry: &mut Registry,
+    ) -> Authorizers {
         let fetcher = CountingFetcher { upstream, metrics: FetchMetrics::new(registry) };
-        let verifier = Verifier::new(environment, Box::new(fetcher), &mut Registry::default());
-        Authorizers { responses: Cache::new(CACHE_BYTES_MAX), tokens: Cache::new(CACHE_BYTES_MAX), verifier }
+        let verifier =
+            Verifier::new(environment, Box::new(fetcher), &mut Registry::default()).with_local_issuers(local.clone());
+        Authorizers { responses: Cache::new(CACHE_BYTES_MAX), tokens: Cache::new(CACHE_BYTES_MAX), verifier, local }
     }
 
     /// Returns a line for each issuer whose keys cannot be fetched.
@@ -177,6 +185,49 @@ impl RoutedCall<'_> {
         let claims = Arc::new(authorizer.accept(verified.iter())?);
         authorizers.tokens.insert(key, claims.clone(), bytes, now + TOKEN_TTL);
         claims.authorize(context)
+    }
+
+    /// As at AWS, a resource policy must allow the request too.
+    pub async fn authorize_cognito(&self, context: &mut Context<'_>, authorizer: &CognitoAuthorizer) -> Result<()> {
+        let (tokens, now) = (&self.call.plane.authorizers.tokens, self.call.received.arrived);
+        let (text, has_scopes) = (authorizer.token(context)?, !self.route.scopes.is_empty());
+        let mut key = self.authorizer_key(has_scopes)?;
+        key.extend_from_slice(text.as_bytes());
+        let claims = match tokens.get(&key, now) {
+            Some(claims) => claims,
+            None => {
+                let claims = Arc::new(Box::pin(self.verify_cognito_token(authorizer, text, has_scopes)).await?);
+                tokens.insert(key, claims.clone(), CLAIMS_BYTES_PER_TOKEN_BYTE * text.len(), now + TOKEN_TTL);
+                claims
+            }
+        };
+        claims.authorize(context)?;
+        self.call.stage.definition.policy.as_ref().map_or(Ok(()), |policy| policy.authorize_anonymous(context))
+    }
+
+    async fn verify_cognito_token(
+        &self,
+        authorizer: &CognitoAuthorizer,
+        text: &str,
+        has_scopes: bool,
+    ) -> Result<JwtClaims> {
+        let (plane, token) = (self.call.plane, Token::parse(text).map_err(token_error)?);
+        // The verifier fetches keys from the issuer that the token names.
+        let url = &token.unverified_claims().issuer;
+        let is_user_pool = authorizer.has_user_pool(url)
+            || (authorizer.has_user_pool_id(url) && plane.authorizers.local.keys(url).await.is_some());
+        let client_ids = if is_user_pool {
+            None
+        } else if authorizer.has_openid_provider(url) {
+            let find = || Some(plane.gateway.tables.catalog().section::<Iam>().provider(url)?.client_ids.clone());
+            let missing = || GatewayError::AuthorizerConfiguration(format!("IAM has no OpenID Connect provider {url}"));
+            Some(plane.find_or_refresh(find).await.ok_or_else(missing)?)
+        } else {
+            return Err(GatewayError::InvalidToken("The token's issuer is not among the authorizer's".into()));
+        };
+        let issuer = client_ids.as_deref().map_or(TrustedIssuer::UserPool, TrustedIssuer::OpenId);
+        let verified = plane.authorizers.verifier.verify(token).await.map_err(token_error)?;
+        authorizer.accept(verified.iter(), issuer, has_scopes)
     }
 
     /// Returns the authorizer's response, if it allows the request and the resource policy does not deny it.

@@ -171,6 +171,7 @@ impl RoutedCall<'_> {
             Authorization::Iam => body = Box::pin(self.authorize_iam(context, body)).await?.into(),
             Authorization::Lambda(lambda) => authorized = Some(Box::pin(self.authorize_lambda(context, lambda)).await?),
             Authorization::Jwt(authorizer) => Box::pin(self.authorize_jwt(context, authorizer)).await?,
+            Authorization::Cognito(authorizer) => Box::pin(self.authorize_cognito(context, authorizer)).await?,
         }
         self.admit(context, authorized.as_deref()).await?;
         Ok(body)

@@ -8,7 +8,7 @@ use crate::{
         invalid,
         names::{AUTHORIZER_TYPES, PAYLOAD_FORMATS, REQUEST_HEADER},
     },
-    state::{AuthorizationType, Authorizer, AuthorizerType, ControlError, Route},
+    state::{AuthorizationType, Authorizer, AuthorizerType, Route},
 };
 
 const AUTHORIZER_MEMBERS: &[&str] = &[
@@ -20,6 +20,7 @@ const AUTHORIZER_MEMBERS: &[&str] = &[
     "identitySource",
     "identityValidationExpression",
     "jwtConfiguration",
+    "providerARNs",
     "type",
 ];
 const RESULT_TTL_DEFAULT_S: u64 = 300;
@@ -71,10 +72,13 @@ impl<'a> Importer<'a> {
         if has(scheme.get(extension!("authorizer"))?, "type", "jwt") {
             route.scopes.extend(scopes);
             set_authorization(route, AuthorizationType::Jwt, authorizer_id)
+        } else if has(scheme.get(extension!("authorizer"))?, "type", "cognito_user_pools") {
+            route.scopes.extend(scopes);
+            set_authorization(route, AuthorizationType::Cognito, authorizer_id)
         } else if !scheme.is_present() {
             refuse("it is not defined")
         } else if !scopes.is_empty() {
-            refuse("only JWT authorizers check scopes")
+            refuse("only JWT and Cognito authorizers check scopes")
         } else if has_authorizer {
             set_authorization(route, AuthorizationType::Custom, authorizer_id)
         } else if has(scheme, extension!("authtype"), "awsSigv4") {
@@ -102,14 +106,13 @@ fn set_authorization(route: &mut Route, kind: AuthorizationType, authorizer_id: 
 
 fn read_authorizer(scheme: Node<'_>) -> Result<Authorizer> {
     let node = scheme.get(extension!("authorizer"))?;
-    if has(node, "type", "cognito_user_pools") {
-        return Err(ControlError::unsupported("Cognito user pool authorizers"));
-    }
     node.check_members(AUTHORIZER_MEMBERS)?;
     let kind = node.get("type")?.one_of(AUTHORIZER_TYPES)?.ok_or_else(|| invalid("an authorizer must have a type"))?;
     let source = node.get("identitySource")?;
     let identity_sources = match source.value.as_str() {
-        _ if kind == AuthorizerType::Token => vec![format!("{REQUEST_HEADER}{}", scheme.get("name")?.required_text()?)],
+        _ if matches!(kind, AuthorizerType::Token | AuthorizerType::Cognito) => {
+            vec![format!("{REQUEST_HEADER}{}", scheme.get("name")?.required_text()?)]
+        }
         Some(list) => list.split(',').map(str::trim).filter(|source| !source.is_empty()).map(str::to_owned).collect(),
         None => source.texts()?,
     };
@@ -132,19 +135,21 @@ fn read_authorizer(scheme: Node<'_>) -> Result<Authorizer> {
         simple_responses: node.get("enableSimpleResponses")?.flag()? == Some(true),
         issuer: jwt.get("issuer")?.text()?.or(discovered_issuer),
         audiences: jwt.get("audience")?.texts()?,
+        provider_arns: node.get("providerARNs")?.texts()?,
         auth_type: scheme.get(extension!("authtype"))?.text()?,
     })
 }
 
 fn authorizer_problem(authorizer: &Authorizer, is_rest: bool) -> Option<&'static str> {
-    use AuthorizerType::{Jwt, Request, Token};
+    use AuthorizerType::{Cognito, Jwt, Request, Token};
     Some(match authorizer.kind {
         Jwt if is_rest => "needs an HTTP API",
-        Token if !is_rest => "needs a REST API",
+        Token | Cognito if !is_rest => "needs a REST API",
+        Cognito if authorizer.provider_arns.is_empty() => "needs providerARNs",
         Jwt if authorizer.issuer.is_none() || authorizer.audiences.is_empty() => "needs an issuer and an audience",
         Jwt if authorizer.identity_sources.len() != 1 => "needs exactly one identitySource",
         Token | Request if authorizer.uri.is_none() => "needs an authorizerUri",
-        Token | Request if authorizer.issuer.is_some() || !authorizer.audiences.is_empty() => {
+        Token | Request | Cognito if authorizer.issuer.is_some() || !authorizer.audiences.is_empty() => {
             "needs the type jwt to check an issuer or audience"
         }
         Jwt | Request if authorizer.identity_validation_expression.is_some() => {

@@ -3,7 +3,7 @@
 use super::IdentitySource;
 use crate::{
     protocol::{Context, GatewayError, context::AuthorizerOutput, json, policy::one_or_many},
-    state::{AuthorizationType, Authorizer, ControlError},
+    state::{AuthorizationType, Authorizer, ControlError, Route},
 };
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::HeaderValue;
@@ -47,10 +47,7 @@ impl JwtAuthorizer {
 
     /// Returns the request's token without the optional `Bearer`, or fails with `Unauthorized`.
     pub fn token<'c>(&self, context: &'c Context<'_>) -> Result<&'c str, GatewayError> {
-        // An owned value has replacement characters or is computed, so it is not a token.
-        let Cow::Borrowed(value) = self.source.read(context)? else { return Err(GatewayError::Unauthorized) };
-        let bearer = value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        Ok(bearer.map_or(value, |(_, token)| token))
+        self.source.read_token(context)
     }
 
     /// Fails with `InvalidToken` unless the token's header names an RSA algorithm. AWS accepts no others.
@@ -71,30 +68,42 @@ impl JwtAuthorizer {
     /// Checks the issuer and the audience of a token whose signature is valid, or fails with `InvalidToken`.
     /// `client_id` counts only if the token has no `aud`.
     pub fn accept<'v>(&self, claims: impl Iterator<Item = (&'v str, &'v Value)>) -> Result<JwtClaims, GatewayError> {
-        let claims: BTreeMap<&str, &Value> = claims.collect();
-        let strings = |name: &str, fallback: &str| {
-            let claim = claims.get(name).or(claims.get(fallback)).copied();
-            claim.into_iter().flat_map(one_or_many).filter_map(Value::as_str)
-        };
-        let has_audience = strings("aud", "client_id").any(|name| self.audiences.iter().any(|other| other == name));
+        let claims: ClaimMap<'_> = claims.collect();
         self.check_issuer(claims.get("iss").and_then(|issuer| issuer.as_str()).unwrap_or_default())?;
-        if !has_audience {
+        if !strings(&claims, &["aud", "client_id"]).any(|name| self.audiences.iter().any(|other| other == name)) {
             return Err(invalid_token("The token has none of the authorizer's audiences"));
         }
+        JwtClaims::new(&claims, |scopes| AuthorizerOutput::Jwt {
+            claims: claims.iter().map(|(&name, value)| (name.to_owned(), claim_text(value).into())).collect(),
+            scopes: (!scopes.is_empty()).then(|| scopes.to_vec()),
+        })
+    }
+}
+
+pub(super) type ClaimMap<'v> = BTreeMap<&'v str, &'v Value>;
+
+/// Returns the strings in the first of the named claims that the token has.
+pub(super) fn strings<'v>(claims: &ClaimMap<'v>, names: &[&str]) -> impl Iterator<Item = &'v str> + use<'v> {
+    let claim = names.iter().find_map(|name| claims.get(*name).copied());
+    claim.into_iter().flat_map(one_or_many).filter_map(Value::as_str)
+}
+
+impl JwtClaims {
+    /// Reads the validity period and the scopes. `output` gets the scopes.
+    pub(super) fn new(
+        claims: &ClaimMap<'_>,
+        output: impl FnOnce(&[String]) -> AuthorizerOutput,
+    ) -> Result<JwtClaims, GatewayError> {
         let time_ms = |name: &str| {
             let seconds = claims.get(name).map_or(Some(0.0), |seconds| seconds.as_f64());
             seconds.map(|seconds| (seconds * 1_000.0) as u64).ok_or_else(|| invalid_token("A time is not a number"))
         };
         let valid_ms = time_ms("nbf")?.max(time_ms("iat")?).saturating_sub(CLOCK_SKEW_MS)..time_ms("exp")?;
         let scopes: Vec<String> =
-            strings("scope", "scp").flat_map(str::split_ascii_whitespace).map(Into::into).collect();
-        let claims = claims.iter().map(|(&name, value)| (name.to_owned(), claim_text(value).into())).collect();
-        let output = AuthorizerOutput::Jwt { claims, scopes: (!scopes.is_empty()).then(|| scopes.clone()) };
-        Ok(JwtClaims { valid_ms, scopes, output: Arc::new(output) })
+            strings(claims, &["scope", "scp"]).flat_map(str::split_ascii_whitespace).map(Into::into).collect();
+        Ok(JwtClaims { valid_ms, output: Arc::new(output(&scopes)), scopes })
     }
-}
 
-impl JwtClaims {
     /// Checks that the token is valid at the time of the request and has one of the route's scopes, and then stores the
     /// claims in `context`. Call it for every request, including those with cached claims.
     pub fn authorize(&self, context: &mut Context<'_>) -> Result<(), GatewayError> {
@@ -103,16 +112,18 @@ impl JwtClaims {
             let is_expired = now_ms >= self.valid_ms.end;
             return Err(invalid_token(if is_expired { "The token has expired" } else { "The token is not valid yet" }));
         }
-        let required = &context.route.ok_or(GatewayError::NoRoute)?.scopes;
+        let Route { scopes: required, authorization, .. } = context.route.ok_or(GatewayError::NoRoute)?;
         if !required.is_empty() && !required.iter().any(|scope| self.scopes.contains(scope)) {
-            return Err(GatewayError::AccessDenied("The token has none of the route's scopes".into()));
+            let is_cognito = *authorization == AuthorizationType::Cognito;
+            let error = if is_cognito { GatewayError::InvalidToken } else { GatewayError::AccessDenied };
+            return Err(error("The token has none of the route's scopes".into()));
         }
         context.authorizer = Some(self.output.clone());
         Ok(())
     }
 }
 
-fn invalid_token(reason: &str) -> GatewayError {
+pub(super) fn invalid_token(reason: &str) -> GatewayError {
     GatewayError::InvalidToken(reason.to_owned())
 }
 

@@ -1,6 +1,6 @@
 //! The events and responses of Lambda authorizers.
 
-use super::IdentitySource;
+use super::{IdentitySource, validation_pattern};
 use crate::{
     protocol::{
         Context, EndpointKind, GatewayError,
@@ -11,15 +11,13 @@ use crate::{
     },
     state::{Authorizer, AuthorizerType, ControlError, PayloadFormat},
 };
-use regex_lite::{Regex, RegexBuilder};
+use regex_lite::Regex;
 use serde_json::{Map, Value};
 use stator_aws::raw_json::quote_large_integers;
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 /// The maximum size of a function's response. It bounds an entry of the authorizer cache.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// The maximum size of a compiled validation expression. It bounds the work for each byte of a token.
-const REGEX_BYTES_MAX: usize = 64 << 10;
 
 /// A compiled `TOKEN` or `REQUEST` authorizer.
 #[derive(Debug)]
@@ -52,14 +50,10 @@ impl LambdaAuthorizer {
         if is_token && !matches!(sources[..], [IdentitySource::Header(_)]) {
             return Err(ControlError::BadRequest("A TOKEN authorizer needs one header as its identity source.".into()));
         }
-        let pattern = authorizer.identity_validation_expression.as_ref().filter(|pattern| !pattern.is_empty());
-        if pattern.is_some() && !is_token {
+        let token_pattern = validation_pattern(authorizer)?;
+        if token_pattern.is_some() && !is_token {
             return Err(ControlError::unsupported("validation expressions in REQUEST authorizers"));
         }
-        let token_pattern = pattern
-            .map(|pattern| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(REGEX_BYTES_MAX).build())
-            .transpose()
-            .map_err(|error| ControlError::BadRequest(format!("Invalid identity validation expression: {error}")))?;
         Ok(LambdaAuthorizer { definition: authorizer.clone(), sources, token_pattern })
     }
 

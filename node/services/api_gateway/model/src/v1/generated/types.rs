@@ -43,6 +43,7 @@ stator_aws::structures! {
         identity_source: Option<String> = "identitySource",
         identity_validation_expression: Option<String> = "identityValidationExpression",
         name: Option<String> = "name",
+        provider_arns: Option<Vec<String>> = "providerARNs",
         r#type: Option<String> = "type",
     }
     Authorizers(write) { items: Option<Vec<Authorizer>> = "item", position: Option<String> = "position", }
