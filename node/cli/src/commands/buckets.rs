@@ -182,6 +182,7 @@ fn describe(source: EventSource) -> String {
         EventSource::Poll { interval_s } => format!("poll every {interval_s}s"),
         EventSource::Webhook => "webhook".to_owned(),
         EventSource::Off => "off".to_owned(),
+        EventSource::Own => "stator".to_owned(),
     }
 }
 

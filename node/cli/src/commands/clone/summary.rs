@@ -48,7 +48,8 @@ pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
             output::line(&format!("  - HTTP subscription {} of topic {} removed", webhook.id, topic.name));
         }
     }
-    for (name, _) in original.section::<NotifyingBuckets>().0.iter().filter(|(_, one)| one.source != Source::Off) {
+    let buckets = original.section::<NotifyingBuckets>().0.iter();
+    for (name, _) in buckets.filter(|(_, one)| !matches!(one.source, Source::Off | Source::Own { .. })) {
         output::line(&format!("  - events of bucket {name} turned off"));
     }
     for table in original.tables() {

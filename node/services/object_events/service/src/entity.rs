@@ -56,21 +56,28 @@ fn hash(bytes: &[u8]) -> Bytes {
 /// Returns the messages for those of the events that have a destination.
 pub(crate) fn event_messages(configuration: &Configuration, events: Vec<ObjectEvent>) -> Vec<NewMessage> {
     let find_rule = configuration.matcher();
-    let message = |event: ObjectEvent| {
-        let mut deliveries = Vec::from_iter(find_rule(event.event_type, &event.key).map(|rule| delivery(Some(rule))));
-        deliveries.extend(configuration.sends_to_eventbridge.then(|| delivery(None)));
-        // Only a sequencer distinguishes a store's retry from a second, equal change.
-        let (is_unique, body) = (event.sequencer.is_some(), encode(&Payload::Event(event)));
-        let deduplication_id = is_unique.then(|| hash(&body));
-        (!deliveries.is_empty()).then_some(NewMessage {
-            body,
-            lineage: Lineage::NONE,
-            deduplication_id,
-            origin: None,
-            deliveries,
-        })
-    };
+    let message = |event: ObjectEvent| event_message(configuration, find_rule(event.event_type, &event.key), event);
     events.into_iter().filter_map(message).collect()
+}
+
+/// Returns the message for an event that matches `rule`, or `None` if it has no destination.
+pub(crate) fn event_message(
+    configuration: &Configuration,
+    rule: Option<&Rule>,
+    event: ObjectEvent,
+) -> Option<NewMessage> {
+    let mut deliveries = Vec::from_iter(rule.map(Some).map(delivery));
+    deliveries.extend(configuration.sends_to_eventbridge.then(|| delivery(None)));
+    // Only a sequencer distinguishes a store's retry from a second, equal change.
+    let (is_unique, body) = (event.sequencer.is_some(), encode(&Payload::Event(event)));
+    let deduplication_id = is_unique.then(|| hash(&body));
+    (!deliveries.is_empty()).then_some(NewMessage {
+        body,
+        lineage: Lineage::NONE,
+        deduplication_id,
+        origin: None,
+        deliveries,
+    })
 }
 
 /// Returns the `s3:TestEvent` for each queue and topic, or `None` if the rules have neither.

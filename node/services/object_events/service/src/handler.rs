@@ -8,18 +8,21 @@ pub(crate) mod webhook;
 use crate::{
     listing::ListingError,
     polling::{PollError, Poller},
-    state::{Configuration, api::EventSource, bucket_arn, error_xml, invalid_argument},
+    state::{Configuration, api::EventSource, invalid_argument},
 };
 use http::{HeaderValue, Response, request};
 use routing::{Operation, Routed};
 use serde_json::{Value, json};
 use stator_aws::{Error, ErrorResponse};
+use stator_cluster::PartitionClient;
 use stator_environment::{Buckets, ObjectError};
 use stator_gateway::{
-    Action, BODY_BYTES_MAX, Call, Category, ErrorReply, Gateway, Guarded, Handler, ReplyBody, RequestId, Service, reply,
+    Action, Call, Category, ErrorReply, Gateway, Guarded, Handler, ReplyBody, RequestId, Service, reply,
 };
 use stator_messages::Refusal;
 use stator_messaging::{Messages, MessagesError};
+use stator_s3_model::state::NamedResource;
+use stator_s3_model::{error::status_and_code, xml::error_xml};
 use std::{borrow::Cow, sync::Arc};
 
 const XML: HeaderValue = HeaderValue::from_static("application/xml");
@@ -29,10 +32,13 @@ const CONFIGURATION_BYTES_MAX: usize = 64 << 10;
 
 type Answer<T> = Result<T, ErrorResponse>;
 
-/// The S3 service. Without buckets, it answers every request with `NoSuchBucket`.
+/// The part of S3's API for notifications. Without buckets, it answers every request with `NoSuchBucket`.
 pub struct S3 {
     poller: Option<Guarded<Poller>>,
+    partition_client: Guarded<Arc<dyn PartitionClient>>,
     refresher: webhook::CatalogRefresher,
+    /// The node's host names, whose subdomains name buckets.
+    hosts: Vec<String>,
 }
 
 /// The state of one request.
@@ -43,11 +49,18 @@ pub struct S3Request {
 }
 
 impl S3 {
-    /// Returns the service for the buckets of `--buckets`.
-    pub fn new(messages: Guarded<Messages>, buckets: Option<Guarded<Arc<dyn Buckets>>>) -> S3 {
+    /// Returns the service for the cluster's own buckets and those of `--buckets`.
+    pub fn new(
+        messages: Guarded<Messages>,
+        partition_client: Guarded<Arc<dyn PartitionClient>>,
+        buckets: Option<Guarded<Arc<dyn Buckets>>>,
+        hosts: Vec<String>,
+    ) -> S3 {
         S3 {
+            hosts,
             poller: buckets
                 .map(|buckets| messages.zip(buckets).map(|(messages, buckets)| Poller::new(messages, buckets))),
+            partition_client,
             refresher: webhook::CatalogRefresher::new(),
         }
     }
@@ -80,14 +93,14 @@ impl Handler for S3 {
     }
 
     async fn answer(&self, request: &mut S3Request, call: &Call<'_>) -> Answer<Self::Reply> {
-        // This comes before authentication, because S3 signs the keys and bodies of objects in its own way.
         let operation = request.routed.operation.clone()?;
         let body = &call.admitted().map_err(|error| explain_signature(error, call.head))?.body.bytes[..];
         let poller = || self.poller.as_ref().ok_or_else(|| no_such_bucket("this node has no buckets"));
         let bucket = request.routed.bucket.as_str();
         let authorize = |name, resource| -> Answer<_> {
-            let allowed = call.authorize(action(name), &bucket_arn(resource))?;
-            Ok(settings::Request { call, allowed, poller: poller()?.get(allowed), bucket })
+            let allowed = call.authorize(action(name), &NamedResource::bucket(resource))?;
+            let partition_client = self.partition_client.get(allowed);
+            Ok(settings::Request { call, allowed, poller: poller()?.get(allowed), partition_client, bucket })
         };
         Ok(match operation {
             Operation::GetNotification => {
@@ -112,7 +125,9 @@ impl Handler for S3 {
     }
 
     fn audit_parameters(&self, _: (&str, Category), head: &request::Parts, body: &[u8]) -> Value {
-        let Some(Routed { operation: Ok(operation), bucket }) = routing::route(head) else { return json!({}) };
+        let Some(Routed { operation: Ok(operation), bucket }) = routing::route(head, &self.hosts) else {
+            return json!({});
+        };
         match operation {
             Operation::GetNotification => json!({"bucketName": bucket}),
             Operation::PutNotification => {
@@ -130,27 +145,15 @@ impl Service for S3 {
     const ACCEPTS_UNSIGNED: bool = true;
 
     fn claim(&self, head: &request::Parts) -> Option<S3Request> {
-        routing::route(head).map(|routed| S3Request { routed, id: None })
+        routing::route(head, &self.hosts).map(|routed| S3Request { routed, id: None })
     }
 
     fn identify(request: &mut S3Request, call: &Call<'_>) {
         request.id = Some(*call.id);
     }
 
-    /// Gives the errors that all services share their codes and statuses in S3.
     fn refuse(request: &S3Request, _: &Gateway, error: ErrorResponse) -> ErrorReply {
-        let (status, code) = match error.short_name() {
-            "AccessDeniedException" | "MissingAuthenticationTokenException" => (403, "AccessDenied"),
-            "UnrecognizedClientException" => (403, "InvalidAccessKeyId"),
-            "InvalidSignatureException" => (403, "SignatureDoesNotMatch"),
-            "IncompleteSignatureException" => (400, "AuthorizationHeaderMalformed"),
-            "ExpiredTokenException" => (400, "ExpiredToken"),
-            "RequestEntityTooLargeException" => (400, "MaxMessageLengthExceeded"),
-            "ThrottlingException" => (503, "SlowDown"),
-            "ServiceUnavailableException" => (503, "ServiceUnavailable"),
-            "InternalServerError" => (500, "InternalError"),
-            code => (error.status, code),
-        };
+        let (status, code) = status_and_code(&error);
         let id = request.id.as_ref().map_or("", RequestId::as_str);
         (code.into(), reply::typed(status, error_xml(code, error.message.as_deref().unwrap_or(code), id), XML))
     }
@@ -158,9 +161,7 @@ impl Service for S3 {
     fn body_bytes_max(request: &S3Request) -> usize {
         match request.routed.operation {
             Ok(Operation::ReceiveEvents) => crate::state::webhook::BODY_BYTES_MAX,
-            Ok(_) => CONFIGURATION_BYTES_MAX,
-            // Read the body of a refused upload, because its client sees the error only after it has sent the body.
-            Err(_) => BODY_BYTES_MAX,
+            _ => CONFIGURATION_BYTES_MAX,
         }
     }
 }

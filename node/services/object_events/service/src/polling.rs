@@ -319,10 +319,12 @@ impl Job for PollController {
         let (mut unconfirmed, mut last_end, mut is_confirmation) = (Unconfirmed::new(), None, false);
         environment.sleep(SLEEP_MAX).await;
         loop {
-            let polled =
-                tables.catalog().section::<NotifyingBuckets>().with_entity(*entity).and_then(|(name, bucket)| {
-                    Some((name.to_owned(), Duration::from_secs(bucket.poll_interval_s()?.into())))
-                });
+            let catalog = tables.catalog();
+            let polled = catalog.section::<NotifyingBuckets>().with_entity(*entity).and_then(|(name, bucket)| {
+                let interval_s = bucket.poll_interval_s().filter(|_| !bucket.is_obsolete(name, &catalog))?;
+                Some((name.to_owned(), Duration::from_secs(interval_s.into())))
+            });
+            drop(catalog);
             let Some((bucket, interval)) = polled else { return Ok(()) };
             let interval = if is_confirmation { interval.min(CONFIRMATION_DELAY_MAX) } else { interval };
             let wait = last_end

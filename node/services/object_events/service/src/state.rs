@@ -20,4 +20,4 @@ pub use event::{EventType, ObjectEvent, bucket_arn, test_event};
 pub use section::{
     BUCKET_KIND, BUCKETS_MAX, Bucket, BucketChange, BucketRefusal, BucketUpdate, NotifyingBuckets, Source, register,
 };
-pub use xml::{error_xml, parse_error_xml};
+pub use xml::parse_error_xml;

@@ -2,7 +2,7 @@
 //! that it also works if a sender hangs.
 
 use crate::destination::{REQUEST_TIMEOUT, discard, update};
-use stator_catalog::{Catalog, recovery::recoveries};
+use stator_catalog::{Catalog, SystemTable, recovery::recoveries};
 use stator_cluster::{
     Impairment, Node, Tables,
     progress::{PendingWork, WorkId, WorkKind},
@@ -39,10 +39,18 @@ impl WorkSource for DestinationWork {
 
     fn in_partition(&self, scan: &mut Scan) {
         let Some(cursor) = destination::of(scan.state).cursor else { return };
+        if is_system_table(scan.catalog, scan.state.table()) {
+            return;
+        }
         let name = || format!("Kinesis destination of {}", describe(scan.catalog, scan.state.table()));
         let work = scan.log(KIND, 0, cursor.0, name);
         scan.pending.extend(work);
     }
+}
+
+/// The streaming destination of a system table belongs to the table's service.
+fn is_system_table(catalog: &Catalog, table: TableId) -> bool {
+    catalog.table_by_id(table).is_some_and(|table| SystemTable::is_name(&table.name))
 }
 
 /// Checks this node's replicas, until the node stops.
@@ -92,12 +100,15 @@ async fn disable_if_unknown(node: &Node, replica: &Replica) -> Result<(), Refusa
     let table = replica.table_id();
     let version_in = |catalog: &Catalog| catalog.section::<Streams>().destination(table).map(|one| one.version);
     let is_unknown = |catalog: &Catalog| version_in(catalog).map_or(state.cursor.is_some(), |it| it < state.version);
-    if !is_unknown(&node.catalog()) {
+    if !is_unknown(&node.catalog()) || is_system_table(&node.catalog(), table) {
         return Ok(());
     }
     let Some(catalog) = node.fresh(node.deadline(REQUEST_TIMEOUT)).await.filter(|it| is_unknown(it)) else {
         return Ok(());
     };
+    if is_system_table(&catalog, table) {
+        return Ok(());
+    }
     match version_in(&catalog) {
         Some(_) => update(node, table, DestinationUpdate::Fail(state.version, Failure::Recovered)).await,
         None => {

@@ -2,22 +2,24 @@
 
 use super::{Answer, action, destinations, webhook};
 use crate::{
+    changes,
     entity::{SETTINGS, test_message},
     listing::ListingError,
     polling::{PollError, Poller, Snapshot, Unconfirmed},
     state::{
         BucketChange, BucketRefusal, BucketUpdate, Configuration, NotifyingBuckets, Source,
         api::{self, BucketStatus, EventSource, INTERVALS_S, NewSource},
-        bucket_arn, invalid_argument,
+        invalid_argument,
     },
 };
 use stator_aws::{Error, ErrorResponse};
 use stator_catalog::{Catalog, CatalogRefusal};
-use stator_cluster::Deadline;
+use stator_cluster::{Deadline, PartitionClient};
 use stator_environment::Bucket;
 use stator_gateway::{Allowed, Call, Keys};
 use stator_messages::{Append, EntityId, Mode};
 use stator_messaging::Backlog;
+use stator_s3_model::state::{Buckets, NamedResource};
 use std::{sync::Arc, time::Duration};
 
 /// The time for the first listing of a bucket. SDKs wait a minute for a response.
@@ -31,12 +33,16 @@ pub(super) struct Request<'a> {
     pub call: &'a Call<'a>,
     pub allowed: Allowed,
     pub poller: &'a Poller,
+    pub partition_client: &'a Arc<dyn PartitionClient>,
     pub bucket: &'a str,
 }
 
 fn refusal_response(refusal: CatalogRefusal) -> ErrorResponse {
     if refusal == BucketRefusal::RulesChanged.into() {
         return ErrorResponse::new(412, api::CONDITION_FAILED, refusal.to_string());
+    }
+    if refusal == BucketRefusal::OtherBucket.into() {
+        return ErrorResponse::new(409, "OperationAborted", refusal.to_string());
     }
     invalid_argument(refusal.to_string())
 }
@@ -45,8 +51,9 @@ impl Request<'_> {
     pub async fn get_notification(&self) -> Answer<String> {
         self.check_owner()?;
         let catalog = self.call.gateway.tables.newest(self.call.gateway.request_deadline()).await;
-        match catalog.section::<NotifyingBuckets>().0.get(self.bucket) {
+        match NotifyingBuckets::current(&catalog, self.bucket) {
             Some(bucket) => Ok(bucket.configuration.to_xml()),
+            None if self.own_id(&catalog).is_some() => Ok(Configuration::default().to_xml()),
             None => self.check_exists().await.map(|()| Configuration::default().to_xml()),
         }
     }
@@ -61,19 +68,21 @@ impl Request<'_> {
         let skipped =
             self.header("x-amz-skip-destination-validation").is_some_and(|text| text.eq_ignore_ascii_case("true"));
         // Leave out the existing destinations, so that a deleted one does not block changes, and none is tested again.
-        let old = catalog.section::<NotifyingBuckets>().configuration(self.bucket);
+        let old = NotifyingBuckets::configuration(&catalog, self.bucket);
         let mut added = configuration.clone();
         added.rules.retain(|rule| !skipped && old.rules.iter().all(|known| known.destination != rule.destination));
         destinations::check(gateway, &catalog, self.bucket, &added)?;
         let (test, new) = (test_message(self.bucket, &added), Arc::new(configuration));
-        let update = match self.header(api::CONDITION_HEADER) {
-            None => BucketUpdate::Configuration(new),
-            Some(hash) if hash == api::configuration_hash(&old.to_xml()) => {
-                BucketUpdate::ConfigurationIf { expected: old, new }
-            }
+        let expected = match self.header(api::CONDITION_HEADER) {
+            None => None,
+            Some(hash) if hash == api::configuration_hash(&old.to_xml()) => Some(old),
             Some(_) => return Err(refusal_response(BucketRefusal::RulesChanged.into())),
         };
-        let entity = self.update(&catalog, update).await?;
+        let entity = match (self.own_id(&catalog), expected) {
+            (Some(id), expected) => self.update_own(BucketUpdate::Own { id, expected, new }).await?,
+            (None, Some(expected)) => self.update(&catalog, BucketUpdate::ConfigurationIf { expected, new }).await?,
+            (None, None) => self.update(&catalog, BucketUpdate::Configuration(new)).await?,
+        };
         if let Some((entity, test)) = entity.zip(test) {
             let append = Append { settings: Some(SETTINGS), settings_version: None, messages: vec![test] };
             self.poller.messages.append(entity, append, gateway.request_deadline()).await.map_err(PollError::from)?;
@@ -85,15 +94,21 @@ impl Request<'_> {
         let source =
             serde_json::from_slice(body).map_err(|error| invalid_argument(format!("Invalid source: {error}")))?;
         let catalog = self.authorize_again().await?;
+        if self.own_id(&catalog).is_some() {
+            return Err(invalid_argument(
+                "Stator stores this bucket, so it needs no source. Change its rules instead.",
+            ));
+        }
         let (source, token) = match source {
             EventSource::Poll { interval_s } if INTERVALS_S.contains(&interval_s) => {
                 (Source::Poll { interval_s }, None)
             }
             EventSource::Poll { .. } => return Err(invalid_argument("The interval must be from 1 second to 1 day.")),
+            EventSource::Own => return Err(invalid_argument("Only a bucket of Stator's own has this source.")),
             EventSource::Off => (Source::Off, None),
             EventSource::Webhook => {
                 // The holder of the token can cause the same events as a writer of the bucket.
-                let objects = format!("{}/*", bucket_arn(self.bucket));
+                let objects = NamedResource::prefix(self.bucket, "");
                 ["PutObject", "DeleteObject"]
                     .iter()
                     .try_for_each(|name| self.call.authorize(action(name), &objects).map(drop))?;
@@ -109,7 +124,9 @@ impl Request<'_> {
         let (gateway, mut all) = (self.call.gateway, Vec::new());
         let (by, catalog) = (gateway.request_deadline(), gateway.tables.newest(gateway.request_deadline()).await);
         for (name, bucket) in &catalog.section::<NotifyingBuckets>().0 {
-            if !self.call.is_allowed(action("GetBucketNotification"), &bucket_arn(name), &Keys::default()) {
+            let may_read =
+                self.call.is_allowed(action("GetBucketNotification"), &NamedResource::bucket(name), &Keys::default());
+            if !may_read || bucket.is_obsolete(name, &catalog) {
                 continue;
             }
             if gateway.environment.clock.elapsed() >= by.0 {
@@ -140,6 +157,10 @@ impl Request<'_> {
         Ok(all)
     }
 
+    fn own_id(&self, catalog: &Catalog) -> Option<u128> {
+        catalog.section::<Buckets>().get(self.bucket).map(|bucket| bucket.id)
+    }
+
     fn header(&self, name: &str) -> Option<&str> {
         self.call.head.headers.get(name)?.to_str().ok()
     }
@@ -155,7 +176,7 @@ impl Request<'_> {
     /// Authorizes a change with the leader's catalog, which it returns, because this node may lack a revocation.
     async fn authorize_again(&self) -> Result<Arc<Catalog>, Error> {
         let catalog = self.call.refresh().await?;
-        self.call.authorize(action("PutBucketNotification"), &bucket_arn(self.bucket)).map(|_| catalog)
+        self.call.authorize(action("PutBucketNotification"), &NamedResource::bucket(self.bucket)).map(|_| catalog)
     }
 
     async fn check_exists(&self) -> Answer<()> {
@@ -166,6 +187,18 @@ impl Request<'_> {
         let gateway = self.call.gateway;
         let listed = gateway.environment.timeout(gateway.settings.request_timeout, listing).await;
         Ok(listed.unwrap_or_else(|| Err(ListingError::Timeout(self.bucket.to_owned()))).map_err(PollError::from)?)
+    }
+
+    /// Like [`update`](Self::update), for one of the cluster's own buckets.
+    async fn update_own(&self, update: BucketUpdate) -> Answer<Option<EntityId>> {
+        let gateway = self.call.gateway;
+        changes::drain_changes(&self.poller.messages, self.partition_client)
+            .await
+            .map_err(|error| Error::Unavailable(error.to_string()))?;
+        let change =
+            BucketChange { name: self.bucket.to_owned(), update, random: gateway.environment.random.next_u128() };
+        gateway.change_catalog(self.allowed, change.into(), gateway.request_deadline(), refusal_response).await?;
+        Ok(NotifyingBuckets::current(&gateway.tables.catalog(), self.bucket).map(|bucket| bucket.entity))
     }
 
     /// Changes the bucket's settings, and returns its entity if it still has one. If the bucket is polled, this returns

@@ -40,6 +40,8 @@ pub enum EventSource {
     Webhook,
     /// See [`Source::Off`].
     Off,
+    /// See [`Source::Own`]. It cannot be chosen.
+    Own,
 }
 
 impl From<Source> for EventSource {
@@ -47,6 +49,7 @@ impl From<Source> for EventSource {
         match source {
             Source::Poll { interval_s } => EventSource::Poll { interval_s },
             Source::Webhook { .. } => EventSource::Webhook,
+            Source::Own { .. } => EventSource::Own,
             Source::Off => EventSource::Off,
         }
     }

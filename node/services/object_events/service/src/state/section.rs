@@ -8,6 +8,7 @@ use stator_catalog::{
     section::{self, Backup, Event, ListedResource, Section, Unused},
 };
 use stator_messages::EntityId;
+use stator_s3_model::state::Buckets;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The kind of the entity that holds a bucket's undelivered events and its last listing.
@@ -31,6 +32,11 @@ pub enum Source {
     },
     /// The bucket has no events, as after a clone or a restore.
     Off,
+    /// The bucket is the cluster's own, and its events come from the change log of the objects table.
+    Own {
+        /// The bucket's id. A later bucket of the same name does not inherit the settings.
+        id: u128,
+    },
 }
 
 impl Source {
@@ -52,6 +58,16 @@ pub struct Bucket {
 }
 
 impl Bucket {
+    /// Returns the id of the bucket, if it is the cluster's own.
+    pub fn own_id(&self) -> Option<u128> {
+        if let Source::Own { id } = self.source { Some(id) } else { None }
+    }
+
+    /// Returns whether the cluster has deleted the bucket `name`, or has created its own bucket with that name.
+    pub fn is_obsolete(&self, name: &str, catalog: &Catalog) -> bool {
+        self.own_id() != catalog.section::<Buckets>().get(name).map(|own| own.id)
+    }
+
     /// Returns the seconds between two listings, or `None` if the bucket is not listed.
     pub fn poll_interval_s(&self) -> Option<u32> {
         match self.source {
@@ -94,6 +110,17 @@ pub enum BucketUpdate {
         /// The new rules.
         new: Arc<Configuration>,
     },
+    /// Replaces the rules of one of the cluster's own buckets, which accept no other update.
+    Own {
+        /// The id that the bucket must have.
+        id: u128,
+        /// The rules that the bucket must have, if any.
+        expected: Option<Arc<Configuration>>,
+        /// The new rules.
+        new: Arc<Configuration>,
+    },
+    /// Removes the settings if they are [obsolete](Bucket::is_obsolete).
+    RemoveObsolete,
 }
 
 /// The reason why a [`BucketChange`] had no effect.
@@ -105,6 +132,9 @@ pub enum BucketRefusal {
     /// See [`BucketUpdate::ConfigurationIf`].
     #[error("another request has changed the bucket's rules: read them again, and retry")]
     RulesChanged,
+    /// See [`BucketUpdate::Own`].
+    #[error("another request has created or deleted the bucket: retry")]
+    OtherBucket,
 }
 
 stator_catalog::section_from!(NotifyingBuckets: BucketChange => Change);
@@ -121,9 +151,14 @@ impl NotifyingBuckets {
         self.0.iter().find(|(_, bucket)| bucket.entity == entity).map(|(name, bucket)| (name.as_str(), bucket))
     }
 
+    /// Returns the settings of a bucket, unless they are [obsolete](Bucket::is_obsolete).
+    pub fn current<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Bucket> {
+        catalog.section::<NotifyingBuckets>().0.get(name).filter(|bucket| !bucket.is_obsolete(name, catalog))
+    }
+
     /// Returns the rules of a bucket, which are empty if it has no settings.
-    pub fn configuration(&self, name: &str) -> Arc<Configuration> {
-        self.0.get(name).map(|bucket| bucket.configuration.clone()).unwrap_or_default()
+    pub fn configuration(catalog: &Catalog, name: &str) -> Arc<Configuration> {
+        NotifyingBuckets::current(catalog, name).map(|bucket| bucket.configuration.clone()).unwrap_or_default()
     }
 
     /// Returns the settings that a change would give its bucket, or `None` if they are the defaults.
@@ -139,6 +174,15 @@ impl NotifyingBuckets {
             BucketUpdate::Configuration(configuration) | BucketUpdate::ConfigurationIf { new: configuration, .. } => {
                 new.configuration = configuration.clone();
             }
+            BucketUpdate::Own { id, new: configuration, .. } => {
+                let (configuration, source) = (configuration.clone(), Source::Own { id: *id });
+                let new = match old.filter(|old| old.source == source) {
+                    Some(old) => Bucket { configuration, ..old.clone() },
+                    None => Bucket { configuration, source, entity, previous_entities: Vec::new() },
+                };
+                return (!new.configuration.is_empty()).then_some(new);
+            }
+            BucketUpdate::RemoveObsolete => return None,
             BucketUpdate::Source(source) => new.source = *source,
             BucketUpdate::Restore(configuration) => {
                 (new.configuration, new.source) = (configuration.clone(), Source::Off);
@@ -162,12 +206,23 @@ impl Section for NotifyingBuckets {
 
     fn apply(change: BucketChange, catalog: &mut Catalog, _: &Stamp) -> Result<Outcome, CatalogRefusal> {
         let buckets = catalog.section::<NotifyingBuckets>();
-        if let BucketUpdate::ConfigurationIf { expected, .. } = &change.update
-            && *expected != buckets.configuration(&change.name)
-        {
+        let (old, own) = (buckets.0.get(&change.name), catalog.section::<Buckets>().get(&change.name));
+        let current = old.filter(|old| !old.is_obsolete(&change.name, catalog));
+        let (own_id, expected) = match &change.update {
+            BucketUpdate::RemoveObsolete if current.is_some() => return Ok(Outcome::Unchanged),
+            BucketUpdate::RemoveObsolete => (own.map(|own| own.id), None),
+            BucketUpdate::Own { id, expected, .. } => (Some(*id), expected.as_ref()),
+            _ if old.is_some() && current.is_none() => return Err(BucketRefusal::OtherBucket.into()),
+            BucketUpdate::ConfigurationIf { expected, .. } => (None, Some(expected)),
+            _ => (None, None),
+        };
+        if own_id != own.map(|own| own.id) {
+            return Err(BucketRefusal::OtherBucket.into());
+        }
+        if expected.is_some_and(|rules| *rules != NotifyingBuckets::configuration(catalog, &change.name)) {
             return Err(BucketRefusal::RulesChanged.into());
         }
-        let (old, new) = (buckets.0.get(&change.name), buckets.after(&change));
+        let new = buckets.after(&change);
         if old == new.as_ref() {
             return Ok(Outcome::Unchanged);
         }
@@ -190,7 +245,8 @@ impl Section for NotifyingBuckets {
 
     fn on_event(catalog: &mut Catalog, event: Event<'_>) {
         if let Event::Cloned(_) = event {
-            catalog.section_mut::<NotifyingBuckets>().0.values_mut().for_each(|bucket| bucket.source = Source::Off);
+            let buckets = catalog.section_mut::<NotifyingBuckets>().0.values_mut();
+            buckets.filter(|bucket| bucket.own_id().is_none()).for_each(|bucket| bucket.source = Source::Off);
         }
     }
 }

@@ -196,3 +196,28 @@ proptest! {
         prop_assert_eq!(Configuration::from_xml(configuration.to_xml().as_bytes()), Ok(configuration));
     }
 }
+
+#[test]
+fn rules_of_an_own_bucket_never_apply_to_another_bucket_of_its_name() {
+    use stator_s3_model::state as s3;
+    let mut catalog = Catalog::default();
+    let mut step = |change: stator_catalog::Change| {
+        let outcome = catalog.step(change, &Stamp { now_ms: 1 });
+        (outcome, NotifyingBuckets::configuration(&catalog, "b").rules.len())
+    };
+    let rules = Arc::new(Configuration { rules: vec![rule("ObjectCreated:*", "", "")], ..Configuration::default() });
+    let change = |update| BucketChange { name: "b".to_owned(), update, random: 7 }.into();
+    let own = |id| change(BucketUpdate::Own { id, expected: None, new: rules.clone() });
+    let create = |id| s3::BucketChange::Create(Box::new(s3::Bucket::new("b", id, 0))).into();
+    let (done, refused) = (|count| (Ok(Outcome::Done), count), (Err(BucketRefusal::OtherBucket.into()), 0));
+
+    assert_eq!(step(change(BucketUpdate::Configuration(rules.clone()))), done(1), "an outside bucket");
+    assert_eq!(step(create(1)), done(0));
+    assert_eq!(step(change(BucketUpdate::Configuration(rules.clone()))), refused);
+    assert_eq!(step(own(1)), done(1));
+    assert_eq!(step(change(BucketUpdate::RemoveObsolete)), (Ok(Outcome::Unchanged), 1));
+    assert_eq!(step(s3::BucketChange::Delete(1).into()), done(0));
+    assert_eq!(step(create(2)), done(0));
+    assert_eq!(step(own(1)), refused);
+    assert_eq!(step(change(BucketUpdate::RemoveObsolete)), done(0));
+}

@@ -1,85 +1,15 @@
-//! S3's REST-XML, for its one supported document and for errors. The element names are those of botocore's model.
+//! The XML of a notification configuration. The element names are those of botocore's model.
 
 use crate::state::{Configuration, DestinationKind, Rule, invalid_argument};
-use quick_xml::{Reader, escape::resolve_predefined_entity, events::Event};
 use stator_aws::ErrorResponse;
+use stator_s3_model::xml::{DECLARATION, Element, element, malformed};
 
-const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
-/// The depth of a filter rule's value, counted from the document.
-const DEPTH_MAX: usize = 7;
 /// For each kind of destination, the element of its rules and that of its ARN.
 const RULE_ELEMENTS: [(DestinationKind, &str, &str); 3] = [
     (DestinationKind::Topic, "TopicConfiguration", "Topic"),
     (DestinationKind::Queue, "QueueConfiguration", "Queue"),
     (DestinationKind::Function, "CloudFunctionConfiguration", "CloudFunction"),
 ];
-
-#[derive(Default)]
-struct Element {
-    name: String,
-    text: String,
-    children: Vec<Element>,
-}
-
-impl Element {
-    /// Returns the root of a document, or `None` if the document is malformed, is nested too deeply or has a DTD.
-    fn parse(xml: &[u8]) -> Option<Element> {
-        let (mut reader, mut open) = (Reader::from_str(str::from_utf8(xml).ok()?), vec![Element::default()]);
-        reader.config_mut().expand_empty_elements = true;
-        loop {
-            let text = match reader.read_event().ok()? {
-                Event::Start(start) if open.len() < DEPTH_MAX => {
-                    let name = str::from_utf8(start.local_name().into_inner()).ok()?.to_owned();
-                    open.push(Element { name, ..Element::default() });
-                    continue;
-                }
-                Event::End(_) => {
-                    let closed = open.pop()?;
-                    open.last_mut()?.children.push(closed);
-                    continue;
-                }
-                Event::Text(text) => text.xml10_content().ok()?.into_owned(),
-                Event::CData(text) => text.xml10_content().ok()?.into_owned(),
-                Event::GeneralRef(reference) => match reference.resolve_char_ref().ok()? {
-                    Some(character) => character.to_string(),
-                    None => resolve_predefined_entity(&reference.decode().ok()?)?.to_owned(),
-                },
-                Event::Comment(_) | Event::Decl(_) | Event::PI(_) => continue,
-                Event::Eof => break,
-                Event::Start(_) | Event::Empty(_) | Event::DocType(_) => return None,
-            };
-            open.last_mut()?.text.push_str(text.chars().all(is_allowed).then_some(&text)?);
-        }
-        let mut document = open.pop().filter(|document| open.is_empty() && document.children.len() == 1)?;
-        document.children.pop()
-    }
-
-    fn child_text(&self, name: &str) -> Option<&str> {
-        self.children.iter().find(|child| child.name == name).map(|child| child.text.as_str())
-    }
-}
-
-/// Returns whether XML 1.0 can represent the character.
-fn is_allowed(character: char) -> bool {
-    matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
-}
-
-fn element(name: &str, text: &str) -> String {
-    let text = text.replace(|character| !is_allowed(character), "\u{fffd}");
-    // A parser would turn a literal carriage return into a line feed.
-    format!("<{name}>{}</{name}>", quick_xml::escape::partial_escape(text).replace('\r', "&#xD;"))
-}
-
-fn malformed() -> ErrorResponse {
-    let message = "The XML you provided was not well-formed or did not validate against our published schema";
-    ErrorResponse::new(400, "MalformedXML", message)
-}
-
-/// Returns the body of an error response.
-pub fn error_xml(code: &str, message: &str, request_id: &str) -> String {
-    let fields = [element("Code", code), element("Message", message), element("RequestId", request_id)];
-    format!("{DECLARATION}<Error>{}</Error>", fields.concat())
-}
 
 /// Returns the code and the message of an error response.
 pub fn parse_error_xml(xml: &[u8]) -> Option<(String, String)> {
