@@ -263,7 +263,7 @@ def test_task_is_audited_as_a_session_of_its_role(web_node, machine):
 @pytest.mark.parametrize(
     ("state", "named"),
     [
-        (task("aws-sdk:s3:getObject", {}), "s3:getObject"),
+        (task("aws-sdk:s3:createBucket", {}), "s3:createBucket"),
         (task("sns:publish", {"PhoneNumber": "1", "Message": "a"}), "PhoneNumber"),
         (task("dynamodb:getItem", {"TableName": "pets"}), "'Key' is required"),
     ],

@@ -21,6 +21,7 @@ SERVICES = {
     "kinesis": ("Kinesis", "kinesis"),
     "lambda": ("Lambda", "lambda"),
     "resourcegroupstaggingapi": ("ResourceGroupsTaggingApi", "tagging"),
+    "s3": ("S3", None),
     "scheduler": ("Scheduler", "scheduler"),
     "sfn": ("Sfn", "step_functions"),
     "sns": ("Sns", "sns"),
@@ -32,6 +33,15 @@ DYNAMODB = """
     DescribeContinuousBackups DescribeExport DescribeImport DescribeTable DescribeTimeToLive ExecuteStatement
     ExecuteTransaction GetItem ListBackups ListExports ListImports ListTables ListTagsOfResource PutItem Query Scan
     TagResource TransactGetItems TransactWriteItems UntagResource UpdateItem UpdateTimeToLive
+"""
+# S3 has no `api.toml` either. These are its operations, and the members that its requests and responses can have.
+S3 = "CopyObject DeleteObject GetObject HeadObject ListObjectsV2 PutObject"
+S3_MEMBERS = """
+    AcceptRanges Body Bucket CacheControl CommonPrefixes ContentDisposition ContentEncoding ContentLanguage
+    ContentLength ContentRange Contents ContentType ContinuationToken CopyObjectResult CopySource CopySourceIfMatch
+    Delimiter ETag ExpectedBucketOwner IfMatch IfNoneMatch IsTruncated Key KeyCount LastModified MaxKeys Metadata
+    MetadataDirective Name NextContinuationToken Prefix Range ServerSideEncryption Size StartAfter StorageClass Tagging
+    TaggingDirective
 """
 # These stream their responses, are deprecated, or wait for a worker's task.
 EXCLUDED = {"GetActivityTask", "InvokeAsync", "InvokeWithResponseStream", "SubscribeToShard"}
@@ -74,7 +84,8 @@ class Shapes:
         if shape["type"] == "map":
             names = {part: shape[part].get("locationName", part) for part in ("key", "value")}
             return {"map": {"of": self.add(shape["value"]), **names}}
-        return {"structure": [self.member(name, shape, key) for key in shape["members"]]}
+        keys = [key for key in shape["members"] if key in self.settings.get("members", [key])]
+        return {"structure": [self.member(name, shape, key) for key in keys]}
 
     def member(self, name, shape, key):
         reference, unsupported = shape["members"][key], self.settings.get("unsupported", {})
@@ -94,6 +105,7 @@ class Shapes:
             "is_required": key in shape.get("required", []),
             "is_unsupported": is_unsupported,
             "is_token": reference.get("idempotencyToken"),
+            "is_flattened": "members" in self.settings and self.model[reference["shape"]].get("flattened"),
             "location": location,
         }
         return {field: value for field, value in member.items() if value}
@@ -108,12 +120,16 @@ def protocol(metadata):
             return {"query": {"version": metadata["apiVersion"]}}
         case "rest-json":
             return "rest_json"
+        case "rest-xml":
+            return "rest_xml"
     raise ModelError(f"the protocol {metadata['protocol']} is not supported")
 
 
 def service(error_prefix, folder):
     settings = {"model": "dynamodb", "operations": DYNAMODB.split()}
-    if folder:
+    if error_prefix == "S3":
+        settings = {"model": "s3", "operations": S3.split(), "members": S3_MEMBERS.split()}
+    elif folder:
         (path,) = (ROOT / "node/services" / folder).glob("*/src/api/api.toml")
         settings = tomllib.loads(path.read_text())
     model = load_model(settings["model"])

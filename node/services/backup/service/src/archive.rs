@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_backup_model::archive::{Folder, Keyring, TemporaryFiles};
 use stator_catalog::{
-    Catalog, Outcome,
+    Catalog, JobId, Outcome,
     archive::{ArchiveChange, Chain, ChainChange, ChainId, PointInTime},
 };
 use stator_cluster::{Deadline, Node, PartitionClient, Tables};
@@ -21,7 +21,7 @@ use stator_commands::{
     Ask,
     archive::{ArchiveBarrier, ChainCursor, DescribeArchive},
 };
-use stator_environment::{Backoff, Buckets, Environment, ObjectError, Objects};
+use stator_environment::{Backoff, Bucket, Buckets, Environment, ObjectError, Objects};
 use stator_global_tables_service::strong::StrongTables;
 use stator_item::TableId;
 use stator_mutants::{Mutant, first_only};
@@ -30,6 +30,8 @@ use std::{
     time::Duration,
 };
 
+/// How far the clock of the node that creates a bucket may be ahead of that of the node that starts a job.
+const CLOCK_OFFSET_MS_MAX: u64 = 500;
 /// Timeout for one command to all partitions of a table, or for one catalog change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The intervals for polling the partitions' progress.
@@ -71,6 +73,18 @@ pub struct Archive {
     pub(crate) compared: Mutex<ComparedChains>,
     /// The last archive failure and its time on the monotonic clock.
     failure: Mutex<Option<(ArchiveError, Duration)>>,
+}
+
+/// Opens the bucket of an export, import or bulk operation. The job was authorized when it started, so it must not
+/// use a bucket that the cluster has created since, which may have another owner and policy.
+pub(crate) fn open_bucket(archive: &Archive, bucket: &Bucket, job: JobId) -> Result<Arc<dyn Objects>, ObjectError> {
+    let (objects, catalog) = (archive.buckets.open(bucket)?, archive.tables.catalog());
+    match catalog.section::<stator_s3_model::state::Buckets>().get(&bucket.name) {
+        Some(own) if own.created_ms > job.created_ms.saturating_add(CLOCK_OFFSET_MS_MAX) => {
+            Err(ObjectError::NoSuchBucket(format!("the bucket {} was created after the request", bucket.name)))
+        }
+        _ => Ok(objects),
+    }
 }
 
 impl Archive {

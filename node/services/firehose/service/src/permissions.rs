@@ -12,6 +12,7 @@ use stator_catalog::Catalog;
 use stator_iam::{Identity, ServiceRole};
 use stator_kinesis_model::state::Stream;
 use stator_policy::Action;
+use stator_s3_model::state::NamedResource;
 
 pub(crate) const PRINCIPAL: &str = "firehose.amazonaws.com";
 const KINESIS_ACTIONS: [&str; 3] = ["DescribeStream", "GetShardIterator", "GetRecords"];
@@ -34,8 +35,8 @@ impl Roles<'_> {
 
     /// Checks that the destination's role may write an object. The node writes it with its own credentials.
     pub fn authorize_write(&self, bucket: &str, key: &str) -> Result<(), String> {
-        let (action, arn) = (Action { service: "s3", name: "PutObject" }, format!("arn:aws:s3:::{bucket}/{key}"));
-        self.assume(&self.stream.destination.role_arn)?.authorize(self.catalog, action, &arn, None, &(), self.now_ms)
+        let (action, object) = (Action { service: "s3", name: "PutObject" }, NamedResource::object(bucket, key));
+        self.assume(&self.stream.destination.role_arn)?.authorize_on(self.catalog, action, &object, &(), self.now_ms)
     }
 
     fn assume(&self, role_arn: &str) -> Result<Identity, String> {

@@ -1,4 +1,4 @@
-//! Writes failure records to one of the node's buckets (`--buckets`).
+//! Writes failure records to one of the cluster's own buckets, or to one of `--buckets`.
 //!
 //! As in an export, the node writes with its own credentials, and only to the buckets that the operator allows. Source
 //! of the keys: AWS Lambda Developer Guide, "Capturing records of Lambda asynchronous invocations" and "Retain

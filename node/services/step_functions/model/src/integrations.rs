@@ -149,8 +149,8 @@ impl Action {
 
     /// Returns whether a second request with the same request id and origin has no further effect.
     fn is_idempotent(self) -> bool {
-        const READS: [&str; 9] =
-            ["BatchGet", "Describe", "Filter", "Get", "List", "Query", "Scan", "TransactGet", "Validate"];
+        const READS: [&str; 10] =
+            ["BatchGet", "Describe", "Filter", "Get", "Head", "List", "Query", "Scan", "TransactGet", "Validate"];
         // Services store these once, by the request's origin.
         const SENDS: [&str; 6] =
             ["Publish", "PublishBatch", "PutEvents", "PutRecord", "SendMessage", "SendMessageBatch"];

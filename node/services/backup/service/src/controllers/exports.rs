@@ -71,7 +71,8 @@ fn in_progress(catalog: &Catalog, id: JobId) -> Option<Arc<Export>> {
 impl Exports {
     fn exporter(&self, export: &Export) -> Result<Exporter, ExportStepError> {
         let ExportRequest { bucket, bucket_owner, kms, .. } = export.request.clone();
-        let bucket = self.archive.buckets.open(&Bucket { name: bucket, owner: bucket_owner, kms })?;
+        let bucket =
+            crate::archive::open_bucket(&self.archive, &Bucket { name: bucket, owner: bucket_owner, kms }, export.id)?;
         let catalog = self.node.catalog();
         let identity = catalog
             .identity()

@@ -4,12 +4,13 @@
 use stator_backup_model::state::import::Source;
 use stator_dynamodb_model::api::ApiError;
 use stator_gateway::{Action, Call, Keys};
+use stator_s3_model::state::{AnyObjectTags, NamedResource};
 
 /// Fails unless the caller may list and read every object under the source's prefix.
 pub(super) fn authorize_read(call: &Call<'_>, source: &Source) -> Result<(), ApiError> {
     let prefix = source.prefix.as_deref().unwrap_or_default();
-    let bucket = format!("arn:aws:s3:::{}", source.bucket);
-    call.authorize_with(action("ListBucket"), &bucket.as_str(), &Keys::default().with("s3:prefix", [prefix]))?;
+    let bucket = NamedResource::bucket(&source.bucket);
+    call.authorize_with(action("ListBucket"), &bucket, &Keys::default().with("s3:prefix", [prefix]))?;
     authorize_objects(call, "GetObject", &source.bucket, prefix)
 }
 
@@ -20,10 +21,8 @@ pub(super) fn authorize_write(call: &Call<'_>, bucket: &str, prefix: Option<&str
     authorize_objects(call, "PutObject", bucket, &format!("{prefix}{slash}AWSDynamoDB/"))
 }
 
-/// An S3 ARN that ends in `*` stands for all objects with that prefix: an Allow must cover all of them, and a Deny of
-/// any of them applies.
 fn authorize_objects(call: &Call<'_>, name: &str, bucket: &str, prefix: &str) -> Result<(), ApiError> {
-    call.authorize(action(name), &format!("arn:aws:s3:::{bucket}/{prefix}*").as_str())?;
+    call.authorize_with(action(name), &NamedResource::prefix(bucket, prefix), &AnyObjectTags)?;
     Ok(())
 }
 

@@ -16,7 +16,8 @@ use stator_eventbridge_model::{
     state::{DEFAULT_BUS, RuleChange, RuleSettings},
 };
 use stator_gateway::{ANY_RESOURCE, Action, EVERY_VALUE, Keys, Resource, WithAnyTags};
-use stator_object_events_service::state::{NotifyingBuckets, bucket_arn};
+use stator_object_events_service::state::NotifyingBuckets;
+use stator_s3_model::state::NamedResource;
 use stator_step_functions_model::state::execution_arn;
 
 const SOURCE_KEY: &str = "events:source";
@@ -72,7 +73,11 @@ impl Request<'_> {
             let sending = buckets.filter(|(_, bucket)| bucket.configuration.sends_to_eventbridge);
             let keys = Keys::default().with("s3:prefix", [EVERY_VALUE]);
             for name in sending.map(|(name, _)| name.as_str()).chain(["*"]) {
-                self.call.check_not_denied(Action { service: "s3", name: "ListBucket" }, &bucket_arn(name), &keys)?;
+                self.call.check_not_denied(
+                    Action { service: "s3", name: "ListBucket" },
+                    &NamedResource::bucket(name),
+                    &keys,
+                )?;
             }
         }
         Ok(())

@@ -34,6 +34,7 @@ use stator_lambda_model::{
     },
     state::{self as state, EventSource, FunctionLayer, LambdaCatalog, MappingSettings, direct_invocation_keys},
 };
+use stator_s3_model::state::{AnyObjectTags, NamedResource};
 use stator_sqs_model::state::Queues;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -105,8 +106,8 @@ impl Authorizer<'_, '_> {
     pub(super) fn authorize_zip(&self, source: &ZipSource) -> Result<(), Error> {
         let ZipSource::Bucket(object) = source else { return Ok(()) };
         let name = if object.version.is_some() { "GetObjectVersion" } else { "GetObject" };
-        let arn = format!("arn:aws:s3:::{}/{}", object.bucket, object.key);
-        self.call.authorize(Action { service: "s3", name }, &arn.as_str()).map(drop)
+        let object = NamedResource::object(&object.bucket, &object.key);
+        self.call.authorize_with(Action { service: "s3", name }, &object, &AnyObjectTags).map(drop)
     }
 
     /// Checks that the caller may pass `role` to the function, and that Lambda can assume it.
@@ -356,7 +357,7 @@ impl Authorizer<'_, '_> {
             Destination::Bucket(bucket) => {
                 let key =
                     record_key(source, self.functions.environment.clock.wall_ms(), &self.functions.new_request_id());
-                check("s3", "PutObject", &format!("arn:aws:s3:::{bucket}/{key}"), &())
+                check("s3", "PutObject", &NamedResource::object(bucket, &key), &())
             }
             Destination::Table(name) => {
                 let all = ItemAccess::all();

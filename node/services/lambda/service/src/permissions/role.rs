@@ -16,6 +16,7 @@ use stator_lambda_model::{
     state::{FunctionVersion, LATEST, LambdaCatalog, ResolvedQualifier},
 };
 use stator_policy::{Action, Context, Keys, Request};
+use stator_s3_model::state::NamedResource;
 use stator_sqs_model::state::Queue;
 
 /// Returns the identity of a function that runs as `role`, in a session that began at `issued_ms`. It has no
@@ -164,7 +165,7 @@ impl<'c> RoleSession<'c> {
     /// Authorizes writing an object.
     pub fn authorize_object(&self, bucket: &str, key: &str) -> Result<(), String> {
         let action = Action { service: "s3", name: "PutObject" };
-        self.authorize(action, &format!("arn:aws:s3:::{bucket}/{key}"), &())
+        self.authorize(action, &NamedResource::object(bucket, key), &())
     }
 
     /// Authorizes creating a log stream and writing to it. `tags` supplies the tags of the log group.

@@ -23,9 +23,16 @@ pub struct Service {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protocol {
-    Json { target_prefix: String, content_type: String },
-    Query { version: String },
+    Json {
+        target_prefix: String,
+        content_type: String,
+    },
+    Query {
+        version: String,
+    },
     RestJson,
+    /// Only for operations whose requests have no XML.
+    RestXml,
 }
 
 #[derive(Deserialize)]
@@ -71,7 +78,10 @@ pub struct Member {
     /// Whether SDKs fill the member with a token that makes retries idempotent.
     #[serde(default)]
     pub is_token: bool,
-    /// Set if REST-JSON carries the member outside the body's JSON object.
+    /// Whether XML repeats the member's element for each item of its list.
+    #[serde(default)]
+    pub is_flattened: bool,
+    /// Set if a REST protocol carries the member outside the body's document.
     pub location: Option<Location>,
 }
 
@@ -81,6 +91,8 @@ pub enum Location {
     Uri(String),
     Querystring(String),
     Header(String),
+    /// A map, whose entries are the headers with this prefix.
+    Headers(String),
     StatusCode,
     Payload,
 }

@@ -1,7 +1,8 @@
-//! The client's side of AWS's query protocol, which SNS uses: requests are forms, and responses are XML.
+//! The client's side of AWS's query protocol, which SNS uses: requests are forms, and responses are XML. S3's
+//! responses are read in the same way.
 
 use crate::integrations::{
-    model::{Service, Shape},
+    model::{Member, Service, Shape},
     parameters::text_of,
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -46,8 +47,15 @@ pub fn write(service: &Service, shape: &str, prefix: &str, value: &Value, form: 
 pub fn read(service: &Service, shape: &str, xml: &str) -> Value {
     match service.shape(shape) {
         Shape::Structure(members) => {
-            let found = members.iter().filter_map(|member| Some((member, find(xml, &[&member.name])?)));
-            found.map(|(member, content)| (member.name.clone(), read(service, &member.shape, content))).collect()
+            let read_member = |member: &Member| match service.shape(&member.shape) {
+                Shape::List(of) if member.is_flattened => {
+                    let items = children(xml).filter(|(name, _)| *name == member.name);
+                    let items = Vec::from_iter(items.map(|(_, content)| read(service, of, content)));
+                    (!items.is_empty()).then(|| items.into())
+                }
+                _ => Some(read(service, &member.shape, find(xml, &[&member.name])?)),
+            };
+            members.iter().filter_map(|member| Some((member.name.clone(), read_member(member)?))).collect()
         }
         Shape::List(of) => children(xml).map(|(_, content)| read(service, of, content)).collect(),
         Shape::Map { of, key, value } => {
@@ -63,6 +71,11 @@ pub fn read(service: &Service, shape: &str, xml: &str) -> Value {
 pub fn find<'x>(xml: &'x str, path: &[&str]) -> Option<&'x str> {
     path.iter()
         .try_fold(xml, |xml, expected| children(xml).find(|(name, _)| name == expected).map(|(_, content)| content))
+}
+
+/// Returns the content of a document's root element.
+pub fn root(xml: &str) -> &str {
+    children(xml).next().map_or("", |(_, content)| content)
 }
 
 /// Returns the text of an element without children.

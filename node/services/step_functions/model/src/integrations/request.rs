@@ -10,7 +10,11 @@ use crate::{
     language::{Failure, Resource},
 };
 use bytes::Bytes;
-use http::{Request, header::CONTENT_TYPE, request::Builder};
+use http::{
+    Request,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+    request::Builder,
+};
 use serde_json::{Map, Value};
 
 /// The attempt of a task that sends a request.
@@ -84,12 +88,22 @@ impl Action {
                 query::write(self.service, &self.operation.input, "", &input.into(), &mut form);
                 (post("application/x-www-form-urlencoded"), form)
             }
-            Protocol::RestJson => self.encode_rest(input),
+            Protocol::RestJson => {
+                let (head, body) = self.encode_rest(input);
+                (head.header(CONTENT_TYPE, "application/json"), body)
+            }
+            Protocol::RestXml => {
+                let (mut head, body) = self.encode_rest(input);
+                if let Some(headers) = head.headers_mut() {
+                    headers.insert(CONTENT_LENGTH, body.len().into());
+                }
+                (head, body)
+            }
         }
     }
 
     fn encode_rest(self, mut input: Map<String, Value>) -> (Builder, String) {
-        let (mut head, mut uri, mut payload) = (Request::builder(), self.operation.uri.clone(), None);
+        let (mut head, mut uri, mut payload) = (Request::builder(), self.operation.uri.replace("+}", "}"), None);
         for member in self.service.members(&self.operation.input) {
             let Some(location) = &member.location else { continue };
             let Some(value) = input.shift_remove(&member.name) else { continue };
@@ -102,12 +116,16 @@ impl Action {
                     }
                 }
                 Location::Header(name) => head = head.header(name, text_of(&value)),
+                Location::Headers(prefix) => {
+                    for (name, value) in value.as_object().into_iter().flatten() {
+                        head = head.header(format!("{prefix}{name}"), text_of(value));
+                    }
+                }
                 Location::Payload => payload = Some(text_of(&value)),
                 Location::StatusCode => {}
             }
         }
         let body = payload.or_else(|| (!input.is_empty()).then(|| Value::Object(input).to_string()));
-        let head = head.method(self.operation.method.as_str()).uri(uri).header(CONTENT_TYPE, "application/json");
-        (head, body.unwrap_or_default())
+        (head.method(self.operation.method.as_str()).uri(uri), body.unwrap_or_default())
     }
 }

@@ -16,7 +16,7 @@ use http::{
 };
 use serde_json::{Map, Value, json};
 use stator_aws::date_time;
-use time::{OffsetDateTime, macros::format_description};
+use time::{OffsetDateTime, format_description::well_known::Rfc2822, macros::format_description};
 
 /// The largest response that is parsed. Conversion can shrink a response, so the interpreter checks the exact limit.
 pub const BODY_BYTES_MAX: usize = 2 * MAX_PAYLOAD_BYTES;
@@ -85,6 +85,7 @@ impl Action {
                 let content = query::find(&xml, &[&path[0], &path[1]]).unwrap_or_default();
                 serde_json::from_value(query::read(self.service, &self.operation.output, content))
             }
+            Protocol::RestXml => serde_json::from_value(self.read_xml(&self.operation.output, body)),
             Protocol::Json { .. } | Protocol::RestJson => serde_json::from_slice(body),
         };
         let unreadable =
@@ -92,7 +93,22 @@ impl Action {
         let mut output = parsed.map_err(unreadable)?;
         for member in members {
             let value = match &member.location {
-                Some(Location::Header(name)) => header(response, name).map(Value::from),
+                Some(Location::Header(name)) => {
+                    header(response, name).map(|text| self.read_header(&member.shape, text))
+                }
+                Some(Location::Headers(prefix)) => {
+                    let all = response.headers().iter();
+                    let entry = |(name, value): (&HeaderName, &HeaderValue)| {
+                        Some((
+                            name.as_str().strip_prefix(prefix)?.to_owned(),
+                            String::from_utf8_lossy(value.as_bytes()).into_owned(),
+                        ))
+                    };
+                    Some(all.filter_map(entry).collect())
+                }
+                Some(Location::Payload) if matches!(self.service.shape(&member.shape), Shape::Structure(_)) => {
+                    Some(self.read_xml(&member.shape, body))
+                }
                 Some(Location::StatusCode) => Some(response.status().as_u16().into()),
                 Some(Location::Payload) if self.is_sdk() => Some(BASE64_STANDARD.encode(body).into()),
                 Some(Location::Payload) => Some(payload(body)),
@@ -101,6 +117,20 @@ impl Action {
             output.extend(value.map(|value| (member.name.clone(), value)));
         }
         Ok(output)
+    }
+
+    fn read_xml(self, shape: &str, body: &[u8]) -> Value {
+        query::read(self.service, shape, query::root(&String::from_utf8_lossy(body)))
+    }
+
+    /// Converts a header to the JSON that a body would carry.
+    fn read_header(self, shape: &str, text: &str) -> Value {
+        let value = match self.service.shape(shape) {
+            Shape::Timestamp => OffsetDateTime::parse(text, &Rfc2822).ok().map(|time| time.unix_timestamp().into()),
+            Shape::Other => serde_json::from_str(text).ok(),
+            _ => None,
+        };
+        value.unwrap_or_else(|| text.into())
     }
 
     /// Renames members, and converts timestamps to ISO 8601 and blobs to text. The parser has limited the depth.
@@ -132,9 +162,10 @@ impl Action {
 
     /// Returns the code and the message of an error response.
     fn error(self, response: &Response<Bytes>) -> (String, String) {
-        if let Protocol::Query { .. } = self.service.protocol {
+        if let Protocol::Query { .. } | Protocol::RestXml = self.service.protocol {
             let xml = String::from_utf8_lossy(response.body());
-            let part = |name| query::text(query::find(&xml, &["ErrorResponse", "Error", name]).unwrap_or_default());
+            let xml = query::find(&xml, &["ErrorResponse"]).unwrap_or(&xml);
+            let part = |name| query::text(query::find(xml, &["Error", name]).unwrap_or_default());
             return (part("Code"), part("Message"));
         }
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
@@ -191,7 +222,8 @@ pub fn add_http_headers(response: &mut Response<Bytes>, now_ms: u64) {
         format_description!("[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT");
     let date = OffsetDateTime::from_unix_timestamp((now_ms / 1_000) as i64).ok().and_then(|it| it.format(format).ok());
     let (length, headers) = (response.body().len(), response.headers_mut());
-    headers.insert(CONTENT_LENGTH, length.into());
+    // The response to HEAD has the length of a body that it omits.
+    headers.entry(CONTENT_LENGTH).or_insert(length.into());
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     if let Some(date) = date.and_then(|date| HeaderValue::try_from(date).ok()) {
         headers.insert(DATE, date);

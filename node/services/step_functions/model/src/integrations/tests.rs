@@ -45,7 +45,7 @@ fn check_refuses_unsupported_resources_and_parameters_by_name() {
     for (name, parameters, expected) in [
         ("ecs:runTask", json!({}), "integration ecs:runTask"),
         ("dynamodb:query", json!({}), "integration dynamodb:query"),
-        ("aws-sdk:s3:getObject", json!({}), "aws-sdk:s3:getObject"),
+        ("aws-sdk:s3:createBucket", json!({}), "aws-sdk:s3:createBucket"),
         ("aws-sdk:cloudwatchlogs:startQuery", json!({}), "cloudwatchlogs:startQuery"),
         ("aws-sdk:kinesis:subscribeToShard", json!({}), "subscribeToShard"),
         ("lambda:invoke.sync", json!({}), "pattern .sync"),

@@ -105,6 +105,10 @@ impl GatewayTasks {
                     add_http_headers(&mut response, environment.clock.wall_ms());
                     return action.result(&with_request_id(response, action, &call));
                 }
+                // The response is a large object.
+                Err(error @ Error::Validation(_)) => {
+                    return Err(Failure::new("States.DataLimitExceeded", error.to_string()));
+                }
                 Err(error @ Error::AccessDenied(_)) if is_catalog_fresh => return Err(role_failure(&call, &error)),
                 Err(error) => {
                     // This node may not have received a new role or trust policy yet.

@@ -95,16 +95,13 @@ impl BulkSink<'_> {
 
     async fn put_object(&self, worker: &Worker, key: &str, bytes: Bytes) -> Result<(), StopReason> {
         let bucket = self.bucket();
-        worker
-            .with_retries(|| async { worker.shared.archive.buckets.open(&bucket)?.put(key, bytes.clone()).await })
-            .await
-            .map(drop)
+        worker.with_retries(|| async { worker.open_bucket(&bucket)?.put(key, bytes.clone()).await }).await.map(drop)
     }
 
     /// Deletes the output files that the previous attempt at this bulk operation uploaded after its last saved
     /// checkpoint. If the deletion fails, their lines appear twice in the output.
     async fn remove_uncounted(&self, worker: &Worker) {
-        let Ok(store) = worker.shared.archive.buckets.open(&self.bucket()) else { return };
+        let Ok(store) = worker.open_bucket(&self.bucket()) else { return };
         for kind in OUTPUT_KINDS.into_iter().filter(|_| self.job.attempts > 1) {
             drop(store.delete(&self.keys.file(self.job.attempts - 1, kind, self.job.progress.number)).await);
         }

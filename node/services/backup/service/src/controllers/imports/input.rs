@@ -76,7 +76,7 @@ impl Input {
         progress: &mut Progress,
     ) -> Result<Input, StopReason> {
         let bucket = Bucket { name: source.bucket.clone(), owner: source.owner.clone(), kms: None };
-        let store = worker.with_retries(|| future::ready(worker.shared.archive.buckets.open(&bucket))).await?;
+        let store = worker.with_retries(|| future::ready(worker.open_bucket(&bucket))).await?;
         let (prefix, mut listed, mut after) = (source.prefix.as_deref().unwrap_or_default(), Vec::new(), None);
         loop {
             let page = worker.with_retries(|| store.list(prefix, after.as_deref())).await?;

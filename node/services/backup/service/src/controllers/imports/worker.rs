@@ -11,7 +11,7 @@ use stator_backup_model::state::{
 use stator_catalog::{Catalog, Change, JobId, TableDescription};
 use stator_cluster::Deadline;
 use stator_commands::Refusal;
-use stator_environment::{Backoff, ObjectError};
+use stator_environment::{Backoff, Bucket, ObjectError, Objects};
 use stator_item::TableId;
 use std::{sync::Arc, time::Duration};
 
@@ -96,6 +96,10 @@ pub(super) struct Worker {
 }
 
 impl Worker {
+    pub fn open_bucket(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
+        crate::archive::open_bucket(&self.shared.archive, bucket, self.id)
+    }
+
     /// Takes ownership of the job in the catalog. Returns the worker and the job's state, which other workers can no
     /// longer change.
     pub async fn claim<S>(
