@@ -200,7 +200,7 @@ pub fn archive(bytes: &[u8]) {
 
 /// Fuzzes the names, the files and the JSON of the archive's metadata snapshots.
 pub fn metadata(input: &[u8]) {
-    use stator_cluster_backup_service::state::{Snapshot, file, layout::SnapshotName, replay, schedules::Lines};
+    use stator_cluster_backup_service::state::{Snapshot, file, layout::SnapshotName, replay, scans::Lines};
     if let Some(name) = SnapshotName::parse(&String::from_utf8_lossy(input)) {
         assert_eq!(name.key().as_bytes(), input);
     }
@@ -209,7 +209,8 @@ pub fn metadata(input: &[u8]) {
         assert_eq!(file::verify(&stored), Ok(header));
     }
     assert!(Lines::decompress("name", input).is_err());
-    let _ = Lines::from(input.to_vec()).decode();
+    let lines = Lines::from(input.to_vec());
+    let _ = (lines.decode::<stator_scheduler_service::state::Schedule>(), lines.items());
     if let Ok(snapshot) = Snapshot::decode(input) {
         let _ = snapshot.events.steps(&stator_catalog::Catalog::default(), true, || 1);
         for table in &snapshot.tables {

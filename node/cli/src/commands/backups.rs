@@ -107,8 +107,8 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
                 meter.line(&format!("the backup is available: {items} of {}, as of {at}", backup.table));
                 if backup.key_id.is_empty() {
                     meter.line(
-                        "the archive has no key, so it leaves out secret access keys, functions, APIs and HTTP \
-                         subscriptions",
+                        "the archive has no key, so it leaves out secret access keys, functions, APIs, user pools, \
+                         objects and HTTP subscriptions",
                     );
                 }
                 return Ok(());

@@ -18,6 +18,7 @@ use stator_cluster::{
 use stator_proto::backups::{
     Empty, RestoreClusterEvent, RestoreClusterRequest, ScheduleCopyRequest, cluster_backups_server,
 };
+use stator_s3_store::ObjectStore;
 use std::{path::PathBuf, sync::Arc};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,8 @@ type Event = Result<RestoreClusterEvent, Status>;
 pub struct ClusterBackups {
     pub node: Arc<Node>,
     pub archive: Arc<Archive>,
+    /// The store of the objects in the cluster's own buckets.
+    pub objects: Arc<ObjectStore>,
     /// The node's data directory.
     pub data: PathBuf,
     /// Ends a running restore call at shutdown, because the node waits for all calls before it stops.
@@ -48,10 +51,11 @@ impl cluster_backups_server::ClusterBackups for ClusterBackups {
 
     async fn restore_cluster(&self, request: Request<RestoreClusterRequest>) -> RpcResult<BoxStream<'static, Event>> {
         let (node, archive, request) = (self.node.clone(), self.archive.clone(), request.into_inner());
+        let objects = self.objects.clone();
         let (sender, mut receiver) = mpsc::channel::<Event>(QUEUED_EVENTS_MAX);
         let work = async move {
             let output = Output(sender);
-            let result = restore::run(&node, &archive, request, &output).await;
+            let result = restore::run(&node, (&archive, &objects), request, &output).await;
             let complete = RestoreClusterEvent { is_complete: true, ..Default::default() };
             output.send(result.map(|()| complete).map_err(to_status)).await;
         };

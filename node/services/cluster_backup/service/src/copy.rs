@@ -6,7 +6,7 @@ use crate::{
     state::{
         ClusterBackup, ClusterBackupChange, CopySchedule,
         file::{self, damaged},
-        layout::{CODE, RESOLVED, SCHEDULES, SNAPSHOTS},
+        layout::{NEEDED, RESOLVED, SNAPSHOTS},
     },
 };
 use bytes::Bytes;
@@ -235,6 +235,11 @@ pub(crate) struct Pass<'a> {
     pub copied_bytes: &'a Counter,
 }
 
+/// Appends the prefixes of the metadata. Snapshots come first, so that a listing has the files that they need.
+fn with_metadata(prefixes: &[&'static str]) -> Vec<&'static str> {
+    [prefixes, &[SNAPSHOTS], &NEEDED].concat()
+}
+
 async fn list(store: &Store, prefixes: &[&str]) -> Result<Listing, ArchiveError> {
     let mut listing = Listing::new();
     for prefix in prefixes {
@@ -270,8 +275,8 @@ impl Pass<'_> {
     async fn copy_listed(&self, mut listed: Listing) -> Result<Listing, ArchiveError> {
         // List each kind of file before the kinds that it refers to, because they were written before it.
         listed.extend(self.list_data().await?);
-        listed.extend(list(self.source, &[DIVERGED_MARKERS, SNAPSHOTS, CODE, SCHEDULES]).await?);
-        let mut copied = list(self.target, &[MANIFESTS, DATA, DIVERGED_MARKERS, SNAPSHOTS, CODE, SCHEDULES]).await?;
+        listed.extend(list(self.source, &with_metadata(&[DIVERGED_MARKERS])).await?);
+        let mut copied = list(self.target, &with_metadata(&[MANIFESTS, DATA, DIVERGED_MARKERS])).await?;
         // A chain's manifest is the only file that is rewritten.
         listed.retain(|key, bytes| copied.get(key) != Some(&*bytes) || key.ends_with("/chain.json"));
         let mut keys: Vec<String> = listed.into_keys().collect();
@@ -349,7 +354,7 @@ impl Pass<'_> {
     /// Deletes the files that the source no longer has and that `catalog` does not need. A file that the source has
     /// lost therefore stays in the copy.
     pub async fn expire(&self, catalog: &Catalog) -> Result<(), ArchiveError> {
-        let in_source = list(self.source, &[MANIFESTS, DATA, SNAPSHOTS, CODE, SCHEDULES]).await?;
+        let in_source = list(self.source, &with_metadata(&[MANIFESTS, DATA])).await?;
         for prefix in [MANIFESTS, DATA] {
             let copied = list(self.target, &[prefix]).await?;
             let expired = expired_keys(&copied, &in_source, catalog);
@@ -400,7 +405,7 @@ fn copy_order(key: &str) -> (u8, u64, bool) {
     let end_marker = name.strip_prefix("retired-");
     let partition = end_marker.unwrap_or(name).split(['/', '-']).next().and_then(|id| id.parse::<u64>().ok());
     match partition {
-        _ if key.starts_with(CODE) || key.starts_with(SCHEDULES) => (1, 0, false),
+        _ if NEEDED.iter().any(|prefix| key.starts_with(prefix)) => (1, 0, false),
         _ if key.starts_with(SNAPSHOTS) => (2, 0, false),
         _ if key.starts_with(MANIFESTS) => (4, 0, false),
         Some(partition) => (3, partition, end_marker.is_some()),
@@ -415,7 +420,7 @@ fn verify(key: &str, stored: &Bytes) -> Result<Vec<String>, FileError> {
         let keys: Vec<String> = manifest.files().map(|(key, _)| key).collect();
         return Ok(keys);
     }
-    if [SNAPSHOTS, CODE, SCHEDULES].iter().any(|prefix| key.starts_with(prefix)) {
+    if with_metadata(&[]).iter().any(|prefix| key.starts_with(prefix)) {
         return Ok(file::verify(stored)?.needed.into_iter().collect());
     }
     if let Some((_, sha256)) = key.rsplit_once('-').filter(|(_, hash)| hash.len() == 64 && key.starts_with(DATA)) {

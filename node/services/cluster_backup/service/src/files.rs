@@ -3,9 +3,9 @@
 use crate::state::{
     Snapshot,
     file::{self, Header, damaged},
-    layout::{self, CODE, RESOLVED, RETENTION_MS, SCHEDULES, SNAPSHOTS, SnapshotName},
+    layout::{self, NEEDED, OBJECTS, RESOLVED, RETENTION_MS, SCHEDULES, SNAPSHOTS, SnapshotName, USERS},
     resolved::ResolvedTimes,
-    schedules::Lines,
+    scans::Lines,
 };
 use bytes::Bytes;
 use stator_backup_model::archive::FileError;
@@ -96,19 +96,23 @@ pub(crate) async fn read_resolved_times(
     }
 }
 
-pub(crate) async fn read_schedules(
+/// Reads a scanned file, and calls `decode` outside the async workers.
+pub(crate) async fn read_lines<T: Send + 'static>(
     store: &Store,
     environment: &Environment,
     key: &str,
-) -> Result<Vec<Schedule>, ArchiveError> {
+    decode: impl FnOnce(&Lines) -> Result<T, FileError> + Send + 'static,
+) -> Result<T, ArchiveError> {
     let (name, (_, content)) = (key.to_owned(), read(store, environment, key).await?);
-    blocking(environment, key, move || Lines::decompress(&name, &content)?.decode()).await
+    blocking(environment, key, move || decode(&Lines::decompress(&name, &content)?)).await
 }
 
 /// Lists the files that snapshots may need.
-async fn code_and_schedules(store: &Store) -> Result<BTreeSet<String>, ArchiveError> {
-    let mut all = keys(store, CODE).await?;
-    all.extend(keys(store, SCHEDULES).await?);
+async fn needed_files(store: &Store) -> Result<BTreeSet<String>, ArchiveError> {
+    let mut all = BTreeSet::new();
+    for prefix in NEEDED {
+        all.extend(keys(store, prefix).await?);
+    }
     Ok(all)
 }
 
@@ -129,7 +133,7 @@ pub(crate) fn expired_snapshots(names: &[SnapshotName], catalog: &Catalog, wall_
     layout::expired(names, now_ms.saturating_sub(catalog.archive.time_scale.shorten_ms(RETENTION_MS)), &backups_ms)
 }
 
-/// The search for code files and schedule files that no snapshot needs.
+/// The search for code files and scanned files that no snapshot needs.
 pub(crate) struct UnusedFiles {
     pub keys: BTreeSet<String>,
     checked: BTreeSet<SnapshotName>,
@@ -137,7 +141,7 @@ pub(crate) struct UnusedFiles {
 
 impl UnusedFiles {
     pub async fn find(store: &Store) -> Result<UnusedFiles, ArchiveError> {
-        let mut unused = UnusedFiles { keys: code_and_schedules(store).await?, checked: BTreeSet::new() };
+        let mut unused = UnusedFiles { keys: needed_files(store).await?, checked: BTreeSet::new() };
         unused.update(store).await?;
         Ok(unused)
     }
@@ -169,7 +173,7 @@ async fn find_gaps(store: &Store, snapshots: &BTreeSet<String>, now_ms: u64) -> 
 /// is checked only by its hash.
 pub async fn verify_metadata(store: &Store, environment: &Environment) -> Result<Vec<String>, ArchiveError> {
     // A snapshot is written after the files that it needs, so the later listing has them for all listed snapshots.
-    let (snapshots, others) = (keys(store, SNAPSHOTS).await?, code_and_schedules(store).await?);
+    let (snapshots, others) = (keys(store, SNAPSHOTS).await?, needed_files(store).await?);
     let mut faults = find_gaps(store, &snapshots, environment.clock.wall_ms()).await?;
     let resolved = RESOLVED.to_owned();
     for key in snapshots.iter().chain(&others).chain([&resolved]) {
@@ -180,7 +184,10 @@ pub async fn verify_metadata(store: &Store, environment: &Environment) -> Result
             Err(FileError::NoKey(_)) => file::verify(&stored),
             Ok((header, content)) if name.starts_with(SNAPSHOTS) => Snapshot::decode(&content).map(|_| header),
             Ok((header, content)) if name.starts_with(SCHEDULES) => {
-                Lines::decompress(&name, &content)?.decode().map(|_| header)
+                Lines::decompress(&name, &content)?.decode::<Schedule>().map(|_| header)
+            }
+            Ok((header, content)) if name.starts_with(USERS) || name.starts_with(OBJECTS) => {
+                Lines::decompress(&name, &content)?.items().map(|_| header)
             }
             Ok((header, content)) if name == RESOLVED => ResolvedTimes::decode(&content).map(|_| header),
             opened => opened.map(|(header, _)| header),

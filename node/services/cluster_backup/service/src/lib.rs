@@ -9,6 +9,7 @@ mod files;
 mod metrics;
 mod plan;
 mod restore;
+mod retention;
 pub mod state;
 pub mod status;
 #[cfg(test)]
@@ -22,6 +23,7 @@ pub use crate::state::{
 pub use admin::ClusterBackups;
 pub use copy::verify_copy;
 pub use files::verify_metadata;
+pub use retention::RetainedObjects;
 
 use metrics::Metrics;
 use prometheus_client::registry::Registry;

@@ -23,7 +23,8 @@ stator_environment::metrics! {
         pub metadata_snapshots: Counter => "Snapshots of the cluster's metadata that this node wrote to the archive",
         pub resolved_timestamp_seconds: Gauge<f64, AtomicU64> =>
             "Unix time up to which the archive has all changes of all tables; 0 unless this node leads the catalog",
-        pub schedule_scan_failures: Counter => "Scans of this node that failed to write the schedules to the archive",
+        pub scan_failures: Counter =>
+            "Scans of this node that failed to write schedules, users or objects to the archive",
         pub copied_bytes: Counter => "Bytes that this node wrote to the archive's copy",
         pub copy_failures: Counter => "Passes of this node that failed to update the archive's copy",
     }

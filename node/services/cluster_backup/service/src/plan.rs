@@ -5,8 +5,9 @@ use crate::{
     files,
     state::{
         Snapshot, TableSettings, code_of,
-        layout::{self, CODE, NoSnapshot, SCHEDULES, SnapshotName, code_key},
+        layout::{self, CODE, NoSnapshot, SnapshotName, code_key},
         resolved::ResolvedTimes,
+        scans::Scanned,
     },
 };
 use stator_backup_service::{ArchiveError, Restorable, Store, restored_layout};
@@ -68,8 +69,8 @@ pub(crate) struct Plan {
     pub tables: BTreeMap<String, TableSource>,
     /// The SHA-256 of each zip file that the snapshot needs and the archive lacks.
     lost_code: BTreeSet<[u8; 32]>,
-    /// The object keys of the schedule files that the snapshot needs and the archive has.
-    pub schedule_files: Vec<String>,
+    /// The object keys of the scanned files that the snapshot needs and the archive has.
+    scanned_files: Vec<String>,
     /// A line for each part of the cluster that cannot be restored.
     pub missing: Vec<String>,
     /// The latest time in the archive, if the plan has an earlier one because not all tables reach it.
@@ -143,14 +144,16 @@ impl Plan {
             key_id,
             tables,
             lost_code: BTreeSet::new(),
-            schedule_files: Vec::new(),
+            scanned_files: Vec::new(),
             missing,
             latest_ms: None,
             has_late_table: false,
         };
         plan.add_missing_changes(times, at_ms.is_none());
         plan.add_missing_secrets(store).await?;
-        plan.find_schedule_files(store).await?;
+        for kind in Scanned::ALL {
+            plan.find_scanned_files(store, kind).await?;
+        }
         Ok(plan)
     }
 
@@ -174,18 +177,25 @@ impl Plan {
         }
     }
 
-    async fn find_schedule_files(&mut self, store: &Store) -> Result<(), ArchiveError> {
-        let schedules = &self.snapshot.schedules;
-        if schedules.is_pending {
-            self.missing.push("any schedules, because their first backup was not complete at that time".to_owned());
+    /// Returns the object keys of the files of one kind that the snapshot needs and the archive has.
+    pub fn files(&self, kind: Scanned) -> impl Iterator<Item = &String> {
+        self.scanned_files.iter().filter(move |key| key.starts_with(kind.prefix()))
+    }
+
+    async fn find_scanned_files(&mut self, store: &Store, kind: Scanned) -> Result<(), ArchiveError> {
+        let (scanned, name) = (self.snapshot.scanned(kind), kind.name());
+        if scanned.is_pending && kind.has_secrets() && self.key_id.is_none() {
+            self.missing.push(format!("any {name}: they were left out, because the archive has no key"));
+        } else if scanned.is_pending {
+            self.missing.push(format!("any {name}, because their first backup was not complete at that time"));
         }
-        if schedules.keys.is_empty() {
+        if scanned.keys.is_empty() {
             return Ok(());
         }
-        let stored = files::keys(store, SCHEDULES).await?;
-        let (found, lost): (Vec<_>, Vec<_>) = schedules.keys.iter().cloned().partition(|key| stored.contains(key));
-        self.missing.extend(lost.iter().map(|key| format!("some schedules: {key} is missing")));
-        self.schedule_files = found;
+        let stored = files::keys(store, kind.prefix()).await?;
+        let (found, lost): (Vec<_>, Vec<_>) = scanned.keys.iter().cloned().partition(|key| stored.contains(key));
+        self.missing.extend(lost.iter().map(|key| format!("some {name}: {key} is missing")));
+        self.scanned_files.extend(found);
         Ok(())
     }
 
@@ -198,8 +208,11 @@ impl Plan {
             let layers = snapshot.layers.names().map(|name| format!("layer {name}"));
             let webhooks = snapshot.events.webhooks(self.at_ms);
             let webhooks = webhooks.map(|(topic, one)| format!("HTTP subscription {} of topic {}", one.id, topic.name));
-            let parts =
-                keys.chain(functions).chain(layers).chain(webhooks).chain(snapshot.apis.omitted.iter().cloned());
+            let parts = keys
+                .chain(functions)
+                .chain(layers)
+                .chain(webhooks)
+                .chain(snapshot.apis.omitted.iter().chain(&snapshot.user_pools.omitted).cloned());
             self.missing.extend(parts.map(|part| format!("{part}: it was left out, because the archive has no key")));
             return Ok(());
         };

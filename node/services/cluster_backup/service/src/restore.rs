@@ -3,6 +3,8 @@
 //! can make requests.
 
 mod events;
+mod items;
+mod summary;
 
 use crate::{
     CODE_TIMEOUT,
@@ -17,7 +19,7 @@ use crate::{
 use futures::{StreamExt, stream};
 use stator_backup_service::{Archive, ArchiveError, Store};
 use stator_catalog::{
-    Catalog, Change, MappingId, Outcome, TableStatus,
+    Catalog, Change, Outcome, TableStatus,
     archive::{Restore, RestoreChange, RestoreProgress, RestoreSource},
     loading::NewTable,
     section::Step,
@@ -26,9 +28,10 @@ use stator_cluster::{
     ChangeError, Node,
     admin::{CATALOG_TIMEOUT, newest_catalog, text},
 };
-use stator_iam::{Iam, IamChange};
+use stator_iam::IamChange;
 use stator_lambda_model::state::{FunctionCode, LambdaCatalog, LayerVersion};
 use stator_proto::backups::{RestoreClusterEvent, RestoreClusterRequest};
+use stator_s3_store::ObjectStore;
 use std::{
     path::{Path, PathBuf},
     sync::{
@@ -37,6 +40,7 @@ use std::{
     },
     time::Duration,
 };
+use summary::{has_table, summary};
 use tokio::sync::mpsc::Sender;
 use tonic::Status;
 
@@ -73,7 +77,7 @@ fn failure<T>(message: String) -> Result<T, ArchiveError> {
 /// Restores the cluster, and returns `Ok` only if nothing is missing.
 pub(crate) async fn run(
     node: &Arc<Node>,
-    archive: &Archive,
+    (archive, objects): (&Archive, &ObjectStore),
     request: RestoreClusterRequest,
     output: &Output,
 ) -> Result<(), ArchiveError> {
@@ -110,13 +114,13 @@ pub(crate) async fn run(
     // The first attempt skips nothing, so that the operator can repair the files.
     let may_skip = allow_missing && catalog.section::<ClusterBackup>().restore.is_some();
     let skipped = AtomicU64::new(0);
-    let restorer = Restorer { node, store, location: &location, plan: &plan, output, may_skip, skipped };
+    let restorer = Restorer { node, store, objects, location: &location, plan: &plan, output, may_skip, skipped };
     let origin = RestoreOrigin { location: location.clone(), at_ms: plan.at_ms };
     restorer.change(ClusterBackupChange::StartRestore(origin).into()).await?;
     tracing::info!(archive = %location, %time, "restoring the cluster");
     output.line(format!("restoring the cluster as it was at {time}")).await;
     let advice = format!(
-        "Run the same command to continue. {REPAIR_ADVICE}. With --allow-missing, tables and schedule files that fail \
+        "Run the same command to continue. {REPAIR_ADVICE}. With --allow-missing, tables, files and objects that fail \
          again are skipped. --cancel keeps the cluster as it is"
     );
     let result = restorer.restore().await;
@@ -197,10 +201,11 @@ fn independent_steps(snapshot: &Snapshot, catalog: &Catalog) -> Result<Vec<Step>
 struct Restorer<'a> {
     node: &'a Arc<Node>,
     store: Store,
+    objects: &'a ObjectStore,
     location: &'a str,
     plan: &'a Plan,
     output: &'a Output,
-    /// Whether a table or schedule file that cannot be read counts as missing instead of failing the restore.
+    /// Whether a table, scanned file or object that cannot be read counts as missing instead of failing the restore.
     may_skip: bool,
     skipped: AtomicU64,
 }
@@ -221,6 +226,24 @@ impl Restorer<'_> {
                 Ok(1)
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Like [`count_failure`](Self::count_failure), for a part that counts as missing if the restore may skip it.
+    async fn skip_or_count_failure(&self, part: String, error: ArchiveError) -> Result<u64, ArchiveError> {
+        if !(error.is_permanent() && self.may_skip) {
+            return self.count_failure(part, Err(error)).await;
+        }
+        self.skipped.fetch_add(1, Ordering::Relaxed);
+        self.output.line(format!("missing: {part}: {error}")).await;
+        Ok(0)
+    }
+
+    fn check_not_cancelled(&self) -> Result<Arc<Catalog>, ArchiveError> {
+        let catalog = self.node.catalog();
+        match catalog.section::<ClusterBackup>().restore {
+            Some(_) => Ok(catalog),
+            None => failure("the restore was cancelled".to_owned()),
         }
     }
 
@@ -270,10 +293,17 @@ impl Restorer<'_> {
                 return Ok(failed + 1);
             }
         }
+        // Users and objects come before their pools and buckets, so that no client takes a name or a key first.
+        let failed_items = self.restore_items().await?;
+        if failed_items > 0 {
+            return Ok(failed + failed_items);
+        }
         // State machines and APIs come after IAM, because they serve requests at once and need their roles.
         let mut steps = independent_steps(snapshot, &self.node.catalog())?;
+        steps.extend(snapshot.user_pools.steps(&self.node.catalog()));
         steps.extend(snapshot.apis.steps(&self.node.catalog()));
         failed += self.apply_steps(steps).await?;
+        failed += self.restore_own_bucket_rules().await?;
         // Schedules come after IAM, so that clients do not wait for a million of them.
         Ok(failed + self.restore_schedules().await?)
     }
@@ -429,58 +459,4 @@ impl Restorer<'_> {
             self.output.line(line).await;
         }
     }
-}
-
-fn has_table(catalog: &Catalog, name: &str) -> bool {
-    catalog.table(name).is_some_and(|table| table.status != TableStatus::Deleting)
-}
-
-/// Returns the lines that the operator has to act on after a restore.
-fn summary(catalog: &Catalog, plan: &Plan) -> Vec<String> {
-    let mut lines = Vec::new();
-    for entity in catalog.section::<Iam>().entities() {
-        for key in entity.keys() {
-            let state = if key.disabled { "disabled" } else { "active" };
-            lines.push(format!("access key {} of user {} is restored: {state}", key.id, entity.meta().name));
-        }
-    }
-    if catalog.section::<Iam>().entities().next().is_some() {
-        lines.push(format!(
-            "Access keys, roles and policies are as of {}. Any that were revoked later work again: revoke them again. \
-             The old root keys are not restored, and this cluster keeps its own",
-            text::timestamp(plan.at_ms)
-        ));
-    }
-    for settings in plan.snapshot.tables.iter().filter(|settings| has_table(catalog, &settings.description.name)) {
-        let table = &settings.description.name;
-        if settings.description.stream().is_some() {
-            lines.push(format!("the stream of table {table} has a new ARN, and none of the old records"));
-        }
-        for mapping in settings.mappings.iter().filter(|mapping| mapping.enabled) {
-            lines.push(enable_mapping(catalog, &format!("table {table}"), &mapping.settings.function, mapping.id));
-        }
-        if settings.is_global {
-            lines.push(format!("table {table} was a global table, and now has no replicas in other regions"));
-        }
-    }
-    lines.extend(events::summary(catalog, plan));
-    lines.extend(plan.snapshot.independent.summary(catalog));
-    let api_ids = plan.snapshot.apis.restored_ids(catalog);
-    if !api_ids.is_empty() {
-        lines.push(format!("the restored APIs have their old ids: {}", api_ids.join(", ")));
-    }
-    lines
-}
-
-/// Returns the line that explains how to enable a restored mapping. `function` is an ARN.
-fn enable_mapping(catalog: &Catalog, source: &str, function: &str, id: MappingId) -> String {
-    // The ARN is `arn:PARTITION:lambda:REGION:ACCOUNT:function:NAME`, optionally followed by a qualifier.
-    let steps = match function.split(':').nth(6).and_then(|name| catalog.functions().get(name)) {
-        Some(_) => "To enable it",
-        None => "Its function is not restored, and must be created first. Then enable the mapping",
-    };
-    format!(
-        "the mapping from {source} to {function} is disabled. {steps}: aws lambda update-event-source-mapping --uuid \
-         {id} --enabled"
-    )
 }

@@ -7,9 +7,10 @@ pub mod file;
 mod kinesis;
 pub mod layout;
 pub mod mappings;
+pub mod pools;
 pub mod replay;
 pub mod resolved;
-pub mod schedules;
+pub mod scans;
 mod section;
 mod snapshot;
 #[cfg(test)]

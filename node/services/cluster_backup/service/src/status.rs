@@ -33,8 +33,9 @@ pub fn warnings(catalog: &Catalog, now_ms: u64) -> Vec<String> {
 pub fn notices(catalog: &Catalog, archive: &Archive, now_ms: u64) -> Vec<String> {
     let mut notices = Vec::new();
     if is_backed_up(catalog) && archive.store.keys.key_id().is_none() {
-        let text = "backups leave out secret access keys, HTTP subscriptions, APIs, certificates, and the code and \
-                    variables of functions, because the archive has no key: see docs/operations/backups.md#encryption";
+        let text = "backups leave out secret access keys, HTTP subscriptions, APIs, certificates, user pools, \
+                    objects, and the code and variables of functions, because the archive has no key: see \
+                    docs/operations/backups.md#encryption";
         notices.push(text.to_owned());
     }
     if let Some(copy) = &catalog.section::<ClusterBackup>().copy {

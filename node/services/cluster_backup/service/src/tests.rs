@@ -7,7 +7,7 @@ use crate::{
     state::{
         Snapshot, file,
         layout::SnapshotName,
-        schedules::{Lines, ScheduleFiles},
+        scans::{Lines, Scanned, ScannedFiles},
     },
 };
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use stator_catalog::{
 };
 use stator_environment::Environment;
 use stator_objects::MemoryObjects;
+use stator_scheduler_service::state::Schedule;
 use std::{collections::BTreeSet, sync::Arc};
 
 fn store(name: &str) -> Store {
@@ -200,7 +201,7 @@ async fn verification_reports_a_gap_between_snapshots_unless_expiry_explains_it(
 }
 
 /// Adds a snapshot at the time 8 with these schedule files.
-async fn put_snapshot_with(fixture: &Fixture, schedules: ScheduleFiles) {
+async fn put_snapshot_with(fixture: &Fixture, schedules: ScannedFiles) {
     let (name, needed) = (SnapshotName { at_ms: 8, since_ms: 8, previous_ms: 5 }.key(), schedules.keys.clone());
     let snapshot = Snapshot { schedules, tables: Vec::new(), ..Snapshot::capture(&fixture.catalog) };
     let content = &snapshot.encode();
@@ -211,8 +212,8 @@ async fn put_snapshot_with(fixture: &Fixture, schedules: ScheduleFiles) {
 /// Writes a file with one schedule, and returns its object key.
 async fn put_schedule(store: &Store, name: &str) -> String {
     let mut lines = Lines::default();
-    lines.push(&stator_scheduler_service::state::Schedule { name: name.to_owned(), ..Default::default() });
-    let (key, content) = (lines.key(None), lines.compress());
+    lines.push(name, &Schedule { name: name.to_owned(), ..Default::default() });
+    let (key, content) = (lines.key(Scanned::Schedules, None), lines.compress());
     let sealed = file::seal(&key, &content, BTreeSet::new(), &Keyring::default(), |_| {});
     put(store, &key, sealed.expect("no key is needed")).await;
     key
@@ -222,22 +223,26 @@ async fn put_schedule(store: &Store, name: &str) -> String {
 async fn schedule_file_is_copied_kept_while_a_snapshot_needs_it_and_reported_if_it_is_lost() {
     let (fixture, environment) = (Fixture::new().await, Environment::system());
     let (key, unused) = (put_schedule(&fixture.source, "a").await, put_schedule(&fixture.source, "b").await);
-    put_snapshot_with(&fixture, ScheduleFiles { keys: vec![key.clone()], scanned_ms: 7, is_pending: false }).await;
+    put_snapshot_with(&fixture, ScannedFiles { keys: vec![key.clone()], scanned_ms: 7, is_pending: false }).await;
     assert!(files::UnusedFiles::find(&fixture.source).await.is_ok_and(|found| found.keys == [unused].into()));
     fixture.pass(&fixture.catalog).await.expect("the pass succeeds");
     assert!(files::verify_metadata(&fixture.target, &environment).await.is_ok_and(|faults| faults.is_empty()));
-    assert!(files::read_schedules(&fixture.target, &environment, &key).await.is_ok_and(|all| all[0].name == "a"));
+    let read = files::read_lines(&fixture.target, &environment, &key, Lines::decode::<Schedule>).await;
+    assert!(read.is_ok_and(|all| all[0].name == "a"));
 
     fixture.target.objects.delete(&key).await.expect("the deletion succeeds");
     assert!(files::verify_metadata(&fixture.target, &environment).await.is_ok_and(|faults| faults.len() == 1));
     let plan = Plan::new(&fixture.target, &environment, None).await.expect("the copy has a snapshot");
-    assert_eq!((plan.schedule_files.len(), plan.missing), (0, vec![format!("some schedules: {key} is missing")]));
+    assert_eq!(
+        (plan.files(Scanned::Schedules).count(), plan.missing),
+        (0, vec![format!("some schedules: {key} is missing")])
+    );
 }
 
 #[tokio::test]
 async fn plan_reports_schedules_as_missing_before_their_first_scan() {
     let fixture = Fixture::new().await;
-    put_snapshot_with(&fixture, ScheduleFiles { is_pending: true, ..ScheduleFiles::default() }).await;
+    put_snapshot_with(&fixture, ScannedFiles { is_pending: true, ..ScannedFiles::default() }).await;
     let plan = Plan::new(&fixture.source, &Environment::system(), None).await.expect("the archive has a snapshot");
     assert!(plan.missing[0].starts_with("any schedules"));
 }

@@ -1,7 +1,7 @@
 //! Writes a snapshot to the archive whenever the cluster's metadata has changed, and deletes expired snapshots.
 
 mod resolved;
-mod schedules;
+mod scans;
 
 use crate::{
     CODE_TIMEOUT,
@@ -10,7 +10,7 @@ use crate::{
     state::{
         ClusterBackup, Snapshot, file,
         layout::{CODE, SnapshotName, code_key},
-        schedules::ScheduleFiles,
+        scans::{Scanned, ScannedFiles},
     },
     stored_code,
 };
@@ -26,7 +26,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, RwLock, watch};
 
 /// The pause after a comparison of the metadata. It bounds the work while the catalog changes often.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -39,9 +39,14 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Returns whether the cluster's metadata is backed up. That starts with the first backup of a table, like the
 /// archive's lease. A partly restored cluster is not backed up, because its snapshot would look complete.
 pub(crate) fn is_backed_up(catalog: &Catalog) -> bool {
-    let uses_archive = !catalog.archive.chains.is_empty() || !catalog.archive.schedules.is_empty();
-    uses_archive && catalog.section::<ClusterBackup>().restore.is_none()
+    uses_archive(catalog) && catalog.section::<ClusterBackup>().restore.is_none()
 }
+
+pub(crate) fn uses_archive(catalog: &Catalog) -> bool {
+    !catalog.archive.chains.is_empty() || !catalog.archive.schedules.is_empty()
+}
+
+type Scans = BTreeMap<Scanned, ScannedFiles>;
 
 struct Writer {
     node: Arc<Node>,
@@ -49,10 +54,10 @@ struct Writer {
     metrics: Metrics,
     /// Held while a snapshot is made or unused files are deleted, so that no new snapshot needs a deleted file.
     lock: Mutex<()>,
-    /// Held while schedules are scanned or unused files are deleted. It is taken before `lock`.
-    scan_lock: Mutex<()>,
-    /// The result of the last scan of the schedules since this node became the catalog's leader.
-    scanned: watch::Sender<Option<Arc<ScheduleFiles>>>,
+    /// Shared by the scans, and exclusive while unused files are deleted. It is taken before `lock`.
+    scan_lock: RwLock<()>,
+    /// The results of the last scans since this node became the catalog's leader.
+    scanned: watch::Sender<Scans>,
     /// The size of the last snapshot that this node wrote.
     snapshot_bytes: AtomicU64,
     /// The time of the last snapshot that this node wrote, in milliseconds since 1970.
@@ -65,15 +70,20 @@ struct Latest {
     at_ms: u64,
     /// `None` if there is no snapshot, or if it is unreadable or has another key, so that a new one is needed.
     snapshot: Option<Arc<Snapshot>>,
-    /// `None` if there is no snapshot, or if it is unreadable.
-    schedules: Option<ScheduleFiles>,
+    /// Empty if there is no snapshot, or if it is unreadable.
+    scans: Scans,
+}
+
+fn scans_of(snapshot: &Snapshot) -> Scans {
+    Scanned::ALL.into_iter().map(|kind| (kind, snapshot.scanned(kind).clone())).collect()
 }
 
 pub(crate) async fn run(node: Arc<Node>, archive: Arc<Archive>, metrics: Metrics) {
     let (lock, scan_lock, scanned, snapshot_bytes, snapshot_ms) = Default::default();
     let writer = Writer { node, archive, metrics, lock, scan_lock, scanned, snapshot_bytes, snapshot_ms };
-    let (snapshots, schedules) = (writer.write_changes(), writer.scan_schedules_periodically());
-    futures::future::join4(snapshots, schedules, writer.resolve_periodically(), writer.expire_periodically()).await;
+    let scans = futures::future::join_all(Scanned::ALL.map(|kind| writer.scan_periodically(kind)));
+    futures::future::join4(writer.write_changes(), scans, writer.resolve_periodically(), writer.expire_periodically())
+        .await;
 }
 
 impl Writer {
@@ -88,10 +98,11 @@ impl Writer {
         loop {
             let (catalog, now_ms) = (self.node.catalog(), environment.clock.wall_ms());
             let revision = catalog.revision();
-            let inputs = Some((revision, self.scanned.borrow().as_ref().map(|scanned| scanned.keys.clone())));
+            let scanned = Vec::from_iter(self.scanned.borrow().iter().map(|(kind, files)| (*kind, files.keys.clone())));
+            let inputs = Some((revision, scanned));
             if !self.is_active() {
                 (latest, compared, failing_since_ms) = (None, None, None);
-                self.scanned.send_replace(None);
+                self.scanned.send_replace(Scans::new());
             } else if compared != inputs {
                 let since_ms = *failing_since_ms.get_or_insert(now_ms);
                 match self.write_if_changed(&mut latest, catalog, (since_ms, now_ms)).await {
@@ -128,10 +139,16 @@ impl Writer {
         };
         let (has_key, stored) = (key_id.is_some(), previous.snapshot.clone());
         let _writing = self.lock.lock().await;
-        let (scanned, may_exist) = (self.scanned.borrow().clone(), schedules::may_exist(&catalog));
-        let schedules = ScheduleFiles::next(previous.schedules.as_ref(), scanned.as_deref(), may_exist);
+        let [schedules, users, objects] = Scanned::ALL.map(|kind| {
+            let may_exist = catalog.system_table(kind.table()).is_some();
+            if kind.has_secrets() && !has_key {
+                return ScannedFiles::next(None, None, may_exist);
+            }
+            ScannedFiles::next(previous.scans.get(&kind), self.scanned.borrow().get(&kind), may_exist)
+        });
         let capture = move || {
-            let snapshot = Snapshot { schedules, has_resolved_times: true, ..Snapshot::capture(&catalog) };
+            let snapshot =
+                Snapshot { schedules, users, objects, has_resolved_times: true, ..Snapshot::capture(&catalog) };
             let snapshot = if has_key { snapshot } else { snapshot.without_secrets() };
             Ok((stored.as_deref() != Some(&snapshot)).then(|| (Bytes::from(snapshot.encode()), snapshot)))
         };
@@ -145,7 +162,7 @@ impl Writer {
             Some(key_id) => self.write_code(&snapshot, key_id).await?,
             None => BTreeSet::new(),
         };
-        needed.extend(snapshot.schedules.keys.iter().cloned());
+        needed.extend(Scanned::ALL.iter().flat_map(|kind| snapshot.scanned(*kind).keys.iter().cloned()));
         let (at_ms, bytes) = (now_ms.max(previous.at_ms.saturating_add(1)), content.len() as u64);
         let name = SnapshotName { at_ms, since_ms, previous_ms: previous.at_ms };
         self.put(&name.key(), content, needed).await?;
@@ -153,8 +170,7 @@ impl Writer {
         self.snapshot_ms.store(at_ms, Ordering::Relaxed);
         self.metrics.metadata_snapshots.inc();
         tracing::debug!(at_ms, bytes, "wrote the cluster's metadata to the archive");
-        *latest =
-            Some(Latest { at_ms, schedules: Some(snapshot.schedules.clone()), snapshot: Some(Arc::new(snapshot)) });
+        *latest = Some(Latest { at_ms, scans: scans_of(&snapshot), snapshot: Some(Arc::new(snapshot)) });
         Ok(bytes)
     }
 
@@ -166,9 +182,9 @@ impl Writer {
             Err(error) if error.is_permanent() => return Ok(Latest { at_ms: name.at_ms, ..Latest::default() }),
             read => read?,
         };
-        let schedules = Some(snapshot.schedules.clone());
+        let scans = scans_of(&snapshot);
         let snapshot = (key_id.as_deref() == store.keys.key_id()).then(|| Arc::new(snapshot));
-        Ok(Latest { at_ms: name.at_ms, snapshot, schedules })
+        Ok(Latest { at_ms: name.at_ms, snapshot, scans })
     }
 
     /// Writes the snapshot's zip files that the archive lacks. Returns the object keys of all its zip files.
@@ -222,11 +238,11 @@ impl Writer {
         }
         // Search without the lock first, because that may read thousands of headers.
         let mut unused = UnusedFiles::find(store).await?;
-        let _deleting = (self.scan_lock.lock().await, self.lock.lock().await);
+        let _deleting = (self.scan_lock.write().await, self.lock.lock().await);
         unused.update(store).await?;
-        // No snapshot may name the files of the last scan yet.
+        // No snapshot may name the files of the last scans yet.
         let scanned = self.scanned.borrow().clone();
-        scanned.iter().flat_map(|scanned| &scanned.keys).for_each(|key| _ = unused.keys.remove(key));
+        scanned.values().flat_map(|scanned| &scanned.keys).for_each(|key| _ = unused.keys.remove(key));
         for key in &unused.keys {
             self.delete(key).await?;
         }

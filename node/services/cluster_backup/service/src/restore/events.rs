@@ -1,7 +1,11 @@
 //! Restores queues, topics, buses and schedules. Nothing that is restored runs by itself or calls an HTTP endpoint.
 
-use super::{Restorer, enable_mapping, failure};
-use crate::{files, messages, plan::Plan, state::ClusterBackup};
+use super::{Restorer, failure, summary::enable_mapping};
+use crate::{
+    files, messages,
+    plan::Plan,
+    state::scans::{Lines, Scanned},
+};
 use futures::{StreamExt, stream};
 use stator_aws::arn::Owner;
 use stator_backup_service::ArchiveError;
@@ -11,7 +15,10 @@ use stator_eventbridge_model::state::Buses;
 use stator_firehose_service::state::{DeliveryStream, DeliveryStreams};
 use stator_lambda_model::state::LambdaCatalog;
 use stator_messaging::{Messages, MessagesError};
-use stator_object_events_service::state::{NotifyingBuckets, Source};
+use stator_object_events_service::{
+    drain_changes,
+    state::{NotifyingBuckets, Source},
+};
 use stator_scheduler_service::{
     StoreError, restore_schedule,
     state::{Groups, Schedule},
@@ -21,7 +28,7 @@ use stator_sns_model::{
     state::Topics,
 };
 use stator_sqs_model::state::Queues;
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 /// Maximum number of schedules that are written at once.
 const CONCURRENT_SCHEDULES_MAX: usize = 128;
@@ -37,6 +44,19 @@ impl Restorer<'_> {
         let random = &self.node.environment().random;
         let has_secrets = self.plan.key_id.is_some();
         let steps = self.plan.snapshot.events.steps(&self.node.catalog(), has_secrets, || random.next_u128());
+        self.apply_steps(steps).await
+    }
+
+    /// Restores the notification rules of the cluster's own buckets, and returns how many have failed.
+    pub(super) async fn restore_own_bucket_rules(&self) -> Result<u64, ArchiveError> {
+        let random = || self.node.environment().random.next_u128();
+        let steps = self.plan.snapshot.events.own_bucket_steps(&self.node.catalog(), random);
+        // Otherwise the last restored objects could cause events.
+        if !steps.is_empty()
+            && let Err(error) = drain_changes(&messages(self.node), &self.node.partition_client()).await
+        {
+            return failure(format!("cannot start the events of buckets: {error}"));
+        }
         self.apply_steps(steps).await
     }
 
@@ -58,24 +78,17 @@ impl Restorer<'_> {
     pub(super) async fn restore_schedules(&self) -> Result<u64, ArchiveError> {
         let (messages, events) = (messages(self.node), &self.plan.snapshot.events);
         let (mut restored, mut failed) = (0, 0);
-        for key in &self.plan.schedule_files {
+        for key in self.plan.files(Scanned::Schedules) {
             self.output.progress(text::counted(restored, "schedules")).await;
-            let mut schedules = match files::read_schedules(&self.store, self.node.environment(), key).await {
+            let read = files::read_lines(&self.store, self.node.environment(), key, Lines::decode::<Schedule>).await;
+            let mut schedules = match read {
                 Ok(schedules) => schedules,
-                Err(error) if error.is_permanent() && self.may_skip => {
-                    self.skipped.fetch_add(1, Ordering::Relaxed);
-                    self.output.line(format!("missing: some schedules: {error}")).await;
-                    continue;
-                }
                 Err(error) => {
-                    failed += self.count_failure("some schedules".to_owned(), Err(error)).await?;
+                    failed += self.skip_or_count_failure("some schedules".to_owned(), error).await?;
                     continue;
                 }
             };
-            let catalog = self.node.catalog();
-            if catalog.section::<ClusterBackup>().restore.is_none() {
-                return failure("the restore was cancelled".to_owned());
-            }
+            let catalog = self.check_not_cancelled()?;
             // A group that conflicts or is missing has already counted as a failure.
             schedules.retain(|Schedule { group, group_id, .. }| {
                 events.has_group(group, *group_id)

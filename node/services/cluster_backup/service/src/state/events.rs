@@ -43,9 +43,12 @@ pub struct EventResources {
     /// The schedule groups by name, except those that are being deleted. The default group is missing if it never had
     /// tags.
     pub schedule_groups: BTreeMap<String, Arc<Group>>,
-    /// The notification rules of buckets, by the bucket's name. A restore turns their sources off.
+    /// The notification rules of outside buckets, by the bucket's name. A restore turns their sources off.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub bucket_rules: BTreeMap<String, Arc<Configuration>>,
+    /// The ids and the notification rules of the cluster's own buckets, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub own_bucket_rules: BTreeMap<String, (u128, Arc<Configuration>)>,
 }
 
 impl EventResources {
@@ -63,6 +66,7 @@ impl EventResources {
             buses: catalog.section::<Buses>().stored.clone(),
             schedule_groups,
             bucket_rules: bucket_rules(catalog),
+            own_bucket_rules: own_bucket_rules(catalog),
         }
     }
 
@@ -148,6 +152,18 @@ impl EventResources {
         steps.extend(self.kinesis_mappings.iter().filter_map(|mapping| mapping.step(catalog)));
         steps
     }
+
+    /// Returns the steps for the rules of the cluster's own buckets, which must have been restored.
+    pub fn own_bucket_steps(&self, catalog: &Catalog, random: impl Fn() -> u128) -> Vec<Step> {
+        let missing =
+            self.own_bucket_rules.iter().filter(|(name, _)| NotifyingBuckets::current(catalog, name).is_none());
+        let step = |(name, (id, rules)): (&String, &(u128, Arc<Configuration>))| {
+            let update = BucketUpdate::Own { id: *id, expected: None, new: rules.clone() };
+            let change = BucketChange { name: name.clone(), update, random: random() };
+            Step { resource: format!("rules of bucket {name}"), change: Some(change.into()) }
+        };
+        missing.map(step).collect()
+    }
 }
 
 /// Returns whether the catalog has a queue, a mapping of a queue, a topic, a rule, or a bus or schedule group other
@@ -165,7 +181,13 @@ pub(crate) fn has_resources(catalog: &Catalog) -> bool {
 
 fn bucket_rules(catalog: &Catalog) -> BTreeMap<String, Arc<Configuration>> {
     let buckets = catalog.section::<NotifyingBuckets>().0.iter().filter(|(_, one)| !one.configuration.is_empty());
-    buckets.map(|(name, bucket)| (name.clone(), bucket.configuration.clone())).collect()
+    let outside = buckets.filter(|(name, one)| one.own_id().is_none() && !one.is_obsolete(name, catalog));
+    outside.map(|(name, bucket)| (name.clone(), bucket.configuration.clone())).collect()
+}
+
+fn own_bucket_rules(catalog: &Catalog) -> BTreeMap<String, (u128, Arc<Configuration>)> {
+    let buckets = catalog.section::<NotifyingBuckets>().0.iter().filter(|(name, one)| !one.is_obsolete(name, catalog));
+    buckets.filter_map(|(name, one)| Some((name.clone(), (one.own_id()?, one.configuration.clone())))).collect()
 }
 
 fn bucket_steps(catalog: &Catalog, all: &BTreeMap<String, Arc<Configuration>>, random: impl Fn() -> u128) -> Vec<Step> {

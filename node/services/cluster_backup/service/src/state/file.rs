@@ -1,4 +1,4 @@
-//! The format of snapshot, code and schedule files: a [`Header`] as one line of JSON, followed by an archive data file.
+//! The format of the metadata files: a [`Header`] as one line of JSON, followed by an archive data file.
 //! Each file has its own data key. Support for reading a version is never dropped.
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use stator_catalog::archive::WrappedKey;
 use std::collections::BTreeSet;
 
 /// The version of the files that this release writes.
-const VERSION: u64 = 5;
+const VERSION: u64 = 6;
 /// The number of bytes that [`is_plain`] needs.
 pub const START_BYTES: u64 = 64;
 
@@ -18,7 +18,7 @@ pub struct Header {
     version: u64,
     /// The wrapped data key, or `None` if the body is not encrypted.
     pub key: Option<WrappedKey>,
-    /// The object keys of the code files and schedule files that a snapshot needs.
+    /// The object keys of the code files and scanned files that a snapshot needs.
     #[serde(rename = "code")]
     pub needed: BTreeSet<String>,
     body: File,

@@ -4,6 +4,8 @@
 //! metadata/snapshots/AT-SINCE-PREVIOUS     a snapshot
 //! metadata/code/SHA256-FINGERPRINT         the zip file of a function or layer, encrypted with that key
 //! metadata/schedules/SHA256-FINGERPRINT    some schedules of EventBridge Scheduler, encrypted with that key
+//! metadata/users/SHA256-FINGERPRINT        some users of user pools
+//! metadata/objects/SHA256-FINGERPRINT      the metadata of some objects
 //! metadata/resolved                        how far all changes of each table are archived
 //! ```
 
@@ -17,6 +19,12 @@ pub const SNAPSHOTS: &str = "metadata/snapshots/";
 pub const CODE: &str = "metadata/code/";
 /// The key prefix of schedule files.
 pub const SCHEDULES: &str = "metadata/schedules/";
+/// The key prefix of the files with the users of user pools.
+pub const USERS: &str = "metadata/users/";
+/// The key prefix of the files with the metadata of objects.
+pub const OBJECTS: &str = "metadata/objects/";
+/// The key prefixes of the files that snapshots need.
+pub const NEEDED: [&str; 4] = [CODE, SCHEDULES, USERS, OBJECTS];
 /// The key of the [resolved times](crate::state::resolved). It is the only metadata file that is rewritten.
 pub const RESOLVED: &str = "metadata/resolved";
 /// How long a replaced snapshot is kept: a day longer than the longest period of point-in-time recovery.

@@ -1,6 +1,6 @@
 //! The catalog section with the unfinished restore of the cluster and the schedule of the archive's copy.
 
-use crate::state::{apis, events};
+use crate::state::{apis, events, pools::PoolResources};
 use serde::{Deserialize, Serialize};
 use stator_acm_service::state::Certificates;
 use stator_aws::arn::Owner;
@@ -225,6 +225,7 @@ pub fn check_empty(catalog: &Catalog) -> Result<(), String> {
         (catalog.section::<Certificates>().iter().next().is_some(), "certificates"),
         (catalog.section::<Distributions>().iter().next().is_some(), "distributions"),
         (catalog.section::<Distributions>().functions().next().is_some(), "CloudFront functions"),
+        (!PoolResources::capture(catalog).is_empty(), "user pools"),
         (catalog.regions().linked().next().is_some(), "linked regions"),
         (catalog.section::<Replication>().is_started(), "shared its keys with another region"),
     ];

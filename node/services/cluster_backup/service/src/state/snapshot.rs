@@ -2,7 +2,13 @@
 
 mod version_4;
 
-use crate::state::{apis::ApiResources, events::EventResources, file::damaged, schedules::ScheduleFiles};
+use crate::state::{
+    apis::ApiResources,
+    events::EventResources,
+    file::damaged,
+    pools::PoolResources,
+    scans::{Scanned, ScannedFiles},
+};
 use serde::{Deserialize, Serialize};
 use stator_backup_model::archive::FileError;
 use stator_catalog::{
@@ -41,8 +47,17 @@ pub struct Snapshot {
     #[serde(default, skip_serializing_if = "EventResources::is_empty")]
     pub events: EventResources,
     /// The files with the schedules of EventBridge Scheduler.
-    #[serde(default, skip_serializing_if = "ScheduleFiles::is_empty")]
-    pub schedules: ScheduleFiles,
+    #[serde(default, skip_serializing_if = "ScannedFiles::is_empty")]
+    pub schedules: ScannedFiles,
+    /// The user pools, with their keys and client secrets.
+    #[serde(default, skip_serializing_if = "PoolResources::is_empty")]
+    pub user_pools: PoolResources,
+    /// The files with the users of user pools.
+    #[serde(default, skip_serializing_if = "ScannedFiles::is_empty")]
+    pub users: ScannedFiles,
+    /// The files with the metadata of objects.
+    #[serde(default, skip_serializing_if = "ScannedFiles::is_empty")]
+    pub objects: ScannedFiles,
     /// The APIs, API keys and usage plans of API Gateway.
     #[serde(default, skip_serializing_if = "ApiResources::is_empty")]
     pub apis: ApiResources,
@@ -117,7 +132,7 @@ pub struct FunctionSettings {
 }
 
 impl Snapshot {
-    /// Captures the metadata of `catalog`, including secrets. The caller adds the schedules and `has_resolved_times`.
+    /// Captures the metadata of `catalog`, including secrets. The caller adds the scans and `has_resolved_times`.
     pub fn capture(catalog: &Catalog) -> Snapshot {
         let tables = catalog.table_names(None).filter_map(|name| catalog.table(name));
         let tables = tables.filter(|table| table.status != TableStatus::Deleting && !is_loading(catalog, table.id));
@@ -138,14 +153,27 @@ impl Snapshot {
             layers: catalog.layers().clone(),
             dax,
             events: EventResources::capture(catalog),
-            schedules: ScheduleFiles::default(),
+            schedules: ScannedFiles::default(),
+            user_pools: PoolResources::capture(catalog),
+            users: ScannedFiles::default(),
+            objects: ScannedFiles::default(),
             apis: ApiResources::capture(catalog),
             independent: StoredResources::capture(catalog),
             has_resolved_times: false,
         }
     }
 
-    /// Removes the secret access keys, the functions' environment variables, the URLs of HTTP subscriptions, and APIs.
+    /// Returns the files with one kind of scanned data.
+    pub fn scanned(&self, kind: Scanned) -> &ScannedFiles {
+        match kind {
+            Scanned::Schedules => &self.schedules,
+            Scanned::Users => &self.users,
+            Scanned::Objects => &self.objects,
+        }
+    }
+
+    /// Removes the secret access keys, the functions' environment variables, the URLs of HTTP subscriptions, APIs and
+    /// user pools.
     pub fn without_secrets(mut self) -> Snapshot {
         for entity in &mut self.entities {
             if let Entity::User(user) = entity {
@@ -162,6 +190,7 @@ impl Snapshot {
         }
         self.events.remove_secrets();
         self.apis.remove_secrets();
+        self.user_pools.remove_secrets();
         self
     }
 
