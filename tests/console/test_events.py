@@ -25,7 +25,7 @@ LISTS = {
     "Schedules": "scheduler:ListSchedules",
     "Kinesis": "kinesis:ListStreams",
     "Firehose": "firehose:ListDeliveryStreams",
-    "Buckets": "s3:ListAllMyBuckets",
+    "Bucket events": "s3:ListAllMyBuckets",
 }
 
 

@@ -261,5 +261,5 @@ def test_bucket_shows_its_source_its_rules_its_backlog_and_a_failed_listing(cons
     page.route(re.compile(r"\?stator-events"), add_backlog)
     console.go("/events/buckets/videos")
     expect_backlog(page, "7", "1 min 30 s")
-    console.click("Buckets")
+    console.click("Bucket events")
     expect(column(page, "Buckets", 6)).to_have_text(["1 min 30 s"] * 2)

@@ -2,7 +2,7 @@
 
 import { ApiError, decodeError } from "./errors.ts";
 import { send } from "./request.ts";
-import { uriEncode } from "./sigv4.ts";
+import { encodeQuery } from "./sigv4.ts";
 import { child, parseXml, textOf } from "./xml.ts";
 
 /** Decodes an error of the query protocol, or of S3, which has an XML declaration and no `ErrorResponse`. */
@@ -19,8 +19,7 @@ export function decodeXmlError(status: number, headers: Headers, text: string): 
 /** Returns a function that calls a service's operations. Its result is `undefined` for an operation without output. */
 export function queryClient(service: string, Version: string) {
   return async (Action: string, parameters: Record<string, string>, signal?: AbortSignal) => {
-    const pairs = Object.entries({ Action, Version, ...parameters });
-    const body = pairs.map((pair) => pair.map(uriEncode).join("=")).join("&");
+    const body = encodeQuery({ Action, Version, ...parameters });
     const headers = { "content-type": "application/x-www-form-urlencoded; charset=utf-8" };
     const response = await send({ service, headers, body, signal, decodeError: decodeXmlError });
     return child(parseXml(new TextDecoder().decode(response.body)), `${Action}Result`);

@@ -2,7 +2,7 @@
 
 import { ApiError, decodeError, NO_RESPONSE } from "./errors.ts";
 import { type Credentials, config, credentials, deriveCredentials, now, observeClock, signOut } from "./session.ts";
-import { day, sign } from "./sigv4.ts";
+import { day, presign, sign } from "./sigv4.ts";
 import { Store } from "./store.ts";
 
 /** Longer than the node's own timeouts, so that the node's more specific error arrives first. */
@@ -25,7 +25,7 @@ export interface HttpRequest extends RequestOptions {
   /** The path and query, percent-encoded. */
   path?: string;
   headers?: Record<string, string>;
-  body?: string | Uint8Array<ArrayBuffer>;
+  body?: string | Uint8Array<ArrayBuffer> | Blob;
   /** Decodes the errors of a service that does not use JSON. */
   decodeError?: typeof decodeError;
 }
@@ -47,13 +47,20 @@ function signingKey(request: HttpRequest, time: Date) {
 }
 
 /** Returns the request's headers with a signature for `url` and `body`, and the id of the key that signed them. */
-export function signHeaders(request: HttpRequest, url: URL, body: Uint8Array) {
+export function signHeaders(request: HttpRequest, url: URL, body: Uint8Array | Blob) {
   const { service, method = "POST" } = request;
   const time = new Date(now());
   const scope = { ...signingKey(request, time), time, region: config.region, service };
   const token: Record<string, string> = scope.sessionToken ? { "x-amz-security-token": scope.sessionToken } : {};
   const headers = sign({ method, url, headers: { ...request.headers, ...token }, body }, scope);
   return { headers, accessKeyId: scope.accessKeyId };
+}
+
+/** Returns a presigned URL for a GET request to S3. `path` includes the query, and is percent-encoded. */
+export function presignedUrl(path: string, seconds: number): string {
+  const [service, time] = ["s3", new Date(now())];
+  const scope = { ...signingKey({ service }, time), time, region: config.region, service };
+  return presign(new URL(path, location.origin), seconds, scope);
 }
 
 /**
@@ -68,10 +75,12 @@ export async function send(request: HttpRequest): Promise<HttpResponse> {
   const { headers, accessKeyId } = signHeaders(request, url, body ?? new Uint8Array());
   const timeout = AbortSignal.timeout(request.timeoutMs ?? TIMEOUT_MS);
   const signal = AbortSignal.any(request.signal ? [request.signal, timeout] : [timeout]);
+  // With "no-store", browsers send `Cache-Control: no-cache`, which S3 would store with an object. No PUT is cached.
+  const cache = method === "PUT" ? "force-cache" : "no-store";
   let response: Response;
   let received: Uint8Array;
   try {
-    response = await fetch(url, { method, headers, body, signal, cache: "no-store" });
+    response = await fetch(url, { method, headers, body, signal, cache });
     received = new Uint8Array(await response.arrayBuffer());
   } catch {
     request.signal?.throwIfAborted();

@@ -14,7 +14,8 @@ export interface UnsignedRequest {
   url: URL;
   /** The headers to sign, with names in lowercase. `host` and `x-amz-date` are added. */
   headers: Record<string, string>;
-  body: Uint8Array;
+  /** A `Blob` is not hashed, so that it need not fit in memory. Only S3 accepts that. */
+  body: Uint8Array | Blob;
 }
 
 export interface SigningScope {
@@ -25,6 +26,9 @@ export interface SigningScope {
   region: string;
   service: string;
 }
+
+const ALGORITHM = "AWS4-HMAC-SHA256";
+const UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD";
 
 const mac = (key: Uint8Array, text: string) => hmac(sha256, key, utf8ToBytes(text));
 const timestamp = (time: Date) => time.toISOString().replace(/[-:]|\.\d+/g, "");
@@ -44,30 +48,63 @@ export function uriEncode(text: string): string {
   return encodeURIComponent(text).replace(/[!'()*]/g, (mark) => `%${mark.charCodeAt(0).toString(16).toUpperCase()}`);
 }
 
+/** Encodes a query or a form. Unlike `URLSearchParams`, it writes a space as "%20". */
+export function encodeQuery(parameters: Record<string, string>): string {
+  const pairs = Object.entries(parameters);
+  return pairs.map((pair) => pair.map(uriEncode).join("=")).join("&");
+}
+
 function compare(left: string, right: string): number {
   return Number(left > right) - Number(left < right);
 }
 
-/** Returns the request's headers together with `x-amz-date` and `authorization`. */
-export function sign({ method, url, headers, body }: UnsignedRequest, scope: SigningScope): Record<string, string> {
-  const sent = { ...headers, "x-amz-date": timestamp(scope.time) };
-  const signed = Object.entries({ ...sent, host: url.host }).sort(([left], [right]) => compare(left, right));
+const stepsOf = (scope: SigningScope) => [scope.region, scope.service, "aws4_request"];
+const credentialOf = (scope: SigningScope) => [day(scope.time), ...stepsOf(scope)].join("/");
+
+/** Returns the signature, and the names of the signed headers. */
+function signatureOf(method: string, url: URL, headers: object, payloadHash: string, scope: SigningScope) {
+  const signed = Object.entries({ ...headers, host: url.host }).sort(([left], [right]) => compare(left, right));
   const names = signed.map(([name]) => name).join(";");
   const query = [...url.searchParams].map(([name, value]) => [uriEncode(name), uriEncode(value)] as const);
   query.sort((left, right) => compare(left[0], right[0]) || compare(left[1], right[1]));
   const canonical = [
     method,
     // All services but S3 encode the path a second time.
-    url.pathname.split("/").map(uriEncode).join("/"),
+    scope.service === "s3" ? url.pathname : url.pathname.split("/").map(uriEncode).join("/"),
     query.map((pair) => pair.join("=")).join("&"),
     signed.map(([name, value]) => `${name}:${value.trim().replace(/ +/g, " ")}\n`).join(""),
     names,
-    bytesToHex(sha256(body)),
+    payloadHash,
   ].join("\n");
-  const steps = [scope.region, scope.service, "aws4_request"];
-  const credential = [day(scope.time), ...steps].join("/");
-  const text = ["AWS4-HMAC-SHA256", sent["x-amz-date"], credential, bytesToHex(sha256(utf8ToBytes(canonical)))];
-  const signature = bytesToHex(mac(steps.reduce(mac, hexToBytes(scope.dateKey)), text.join("\n")));
-  const fields = [`Credential=${scope.accessKeyId}/${credential}`, `SignedHeaders=${names}`, `Signature=${signature}`];
-  return { ...sent, authorization: `AWS4-HMAC-SHA256 ${fields.join(", ")}` };
+  const text = [ALGORITHM, timestamp(scope.time), credentialOf(scope), bytesToHex(sha256(utf8ToBytes(canonical)))];
+  return { signature: bytesToHex(mac(stepsOf(scope).reduce(mac, hexToBytes(scope.dateKey)), text.join("\n"))), names };
+}
+
+/** Returns the request's headers together with `x-amz-date` and `authorization`, and for S3 the body's hash. */
+export function sign({ method, url, headers, body }: UnsignedRequest, scope: SigningScope): Record<string, string> {
+  const payloadHash = body instanceof Blob ? UNSIGNED_PAYLOAD : bytesToHex(sha256(body));
+  const sent = {
+    ...headers,
+    ...(scope.service === "s3" && { "x-amz-content-sha256": payloadHash }),
+    "x-amz-date": timestamp(scope.time),
+  };
+  const { signature, names } = signatureOf(method, url, sent, payloadHash, scope);
+  const credential = `${scope.accessKeyId}/${credentialOf(scope)}`;
+  const fields = [`Credential=${credential}`, `SignedHeaders=${names}`, `Signature=${signature}`];
+  return { ...sent, authorization: `${ALGORITHM} ${fields.join(", ")}` };
+}
+
+/** Returns a URL with which anyone can send one GET request to S3, for `seconds`. */
+export function presign(url: URL, seconds: number, scope: SigningScope & { sessionToken?: string }): string {
+  const signed = new URL(url);
+  signed.search = encodeQuery({
+    ...Object.fromEntries(url.searchParams),
+    "X-Amz-Algorithm": ALGORITHM,
+    "X-Amz-Credential": `${scope.accessKeyId}/${credentialOf(scope)}`,
+    "X-Amz-Date": timestamp(scope.time),
+    "X-Amz-Expires": String(seconds),
+    "X-Amz-SignedHeaders": "host",
+    ...(scope.sessionToken && { "X-Amz-Security-Token": scope.sessionToken }),
+  });
+  return `${signed}&X-Amz-Signature=${signatureOf("GET", signed, {}, UNSIGNED_PAYLOAD, scope).signature}`;
 }

@@ -38,6 +38,11 @@ export function textOf(element: XmlElement | undefined, ...path: string[]): stri
   return child(element, ...path)?.text ?? "";
 }
 
+/** Returns the children called `name`, which is how S3 writes most lists. */
+export function childrenNamed(element: XmlElement | undefined, name: string): XmlElement[] {
+  return element?.children.filter((other) => other.name === name) ?? [];
+}
+
 /** Returns the members of the list `name`. A missing list is empty. */
 export function members(element: XmlElement | undefined, name: string): XmlElement[] {
   return child(element, name)?.children ?? [];

@@ -2,6 +2,7 @@ import type { Service } from "../shell/service.ts";
 import { apiGateway } from "./api_gateway/index.ts";
 import { backup } from "./backup/index.ts";
 import { cluster } from "./cluster/index.ts";
+import { cognito } from "./cognito/index.ts";
 import { dax } from "./dax/index.ts";
 import { dynamodb } from "./dynamodb/index.ts";
 import { events } from "./events/index.ts";
@@ -10,6 +11,7 @@ import { faults } from "./faults/index.ts";
 import { globalTables } from "./global_tables/index.ts";
 import { iam } from "./iam/index.ts";
 import { lambda } from "./lambda/index.ts";
+import { s3 } from "./s3/index.ts";
 import { stepFunctions } from "./step_functions/index.ts";
 import { streams } from "./streams/index.ts";
 import { usage } from "./usage/index.ts";
@@ -22,6 +24,8 @@ export const services: Service[] = [
   apiGateway,
   events,
   stepFunctions,
+  s3,
+  cognito,
   backup,
   globalTables,
   dax,

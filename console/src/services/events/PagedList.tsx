@@ -30,6 +30,8 @@ export interface ListSource<Item, Details> {
   noun: string;
   /** The label of the filter, which `list` receives as `filter`. */
   filterLabel: string;
+  /** The advice if nothing matches. By default, it says that the filter is case-sensitive. */
+  filterHint?: string;
   list: (filter: string, token: string | undefined, signal: AbortSignal) => Promise<Batch<Item>>;
   /** The most calls of `list` for one page. */
   requestsMax: number;
@@ -85,7 +87,7 @@ export function PagedList<Item, Details>(props: PagedListProps<Item, Details>) {
       title={`No ${source.noun} matches`}
       action={<Button onClick={() => setFilter("")}>Clear filter</Button>}
     >
-      The filter is case-sensitive.
+      {source.filterHint ?? "The filter is case-sensitive."}
     </Empty>
   );
   return (
@@ -170,6 +172,9 @@ function Rows<Item, Details>(
     </>
   );
 }
+
+/** The members of a `ListSource` whose list operation returns everything that the rows show. */
+export const WITHOUT_DETAILS = { describe: async () => true, isStale: () => false };
 
 /** Returns a cell that is empty until the row has details. */
 export function detail<Details>(cell: (details: Details) => ComponentChildren) {

@@ -17,7 +17,7 @@ const TABS = {
   schedule: ["/events/schedules", "Schedules"],
   "Kinesis stream": ["/events/kinesis", "Kinesis"],
   "Firehose stream": ["/events/firehose", "Firehose"],
-  bucket: ["/events/buckets", "Buckets"],
+  bucket: ["/events/buckets", "Bucket events"],
 } satisfies Record<string, [string, string]>;
 
 export const isNotFound = (error: unknown) =>

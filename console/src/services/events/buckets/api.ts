@@ -16,7 +16,8 @@ export interface Rule {
 
 export interface Bucket extends Backlog {
   name: string;
-  source: { type: "poll"; interval_s: number } | { type: "webhook" | "off" };
+  /** "own" is a bucket that Stator stores, whose events come from its writes. */
+  source: { type: "poll"; interval_s: number } | { type: "webhook" | "own" | "off" };
   configuration: { rules: Rule[]; sends_to_eventbridge: boolean };
   /** The number of objects in the last complete listing of a polled bucket. */
   objects: number | null;

@@ -1,9 +1,11 @@
 import { FolderOpen } from "lucide-preact";
+import type { ComponentChildren } from "preact";
 import { Link } from "wouter-preact";
 import { count } from "../../../ui/format.ts";
 import { useResource } from "../../../ui/hooks.ts";
 import { Badge, Card, type Column, DataTable, Properties } from "../../../ui/layout.tsx";
 import { Empty, Loaded, Notice } from "../../../ui/states.tsx";
+import { folderPath } from "../../s3/paths.ts";
 import { BACKLOG_COLUMNS, backlogEntries } from "../backlog.ts";
 import { ArnLink, ListPage, ResourcePage, seconds } from "../common.tsx";
 import { Excerpt } from "../messages.tsx";
@@ -58,7 +60,7 @@ function stateOf(bucket: Bucket) {
 
 function sourceOf({ source }: Bucket): string {
   if (source.type === "poll") return `Polling every ${seconds(source.interval_s)}`;
-  return source.type === "webhook" ? "Webhook" : "None";
+  return { webhook: "Webhook", own: "Writes to Stator", off: "None" }[source.type];
 }
 
 function targetOf(destination: string) {
@@ -107,11 +109,17 @@ export function BucketPage({ name }: { name: string }) {
   );
 }
 
+function objectsEntry({ name, source, objects }: Bucket): [string, ComponentChildren] {
+  if (source.type !== "own") return ["Objects in the last listing", objects === null ? "–" : count(objects)];
+  const link = <Link href={folderPath(name)}>s3://{name}</Link>;
+  return ["Objects", link];
+}
+
 function Details({ bucket }: { bucket: Bucket }) {
   const rules = rulesOf(bucket);
   const description = (
     <>
-      Change the rules and the source with <code>stator buckets</code>.
+      Change the rules{bucket.source.type !== "own" && " and the source"} with <code>stator buckets</code>.
     </>
   );
   return (
@@ -122,13 +130,7 @@ function Details({ bucket }: { bucket: Bucket }) {
         </Notice>
       )}
       <Card>
-        <Properties
-          entries={[
-            ["Source", sourceOf(bucket)],
-            ...backlogEntries(bucket),
-            ["Objects in the last listing", bucket.objects === null ? "–" : count(bucket.objects)],
-          ]}
-        />
+        <Properties entries={[["Source", sourceOf(bucket)], ...backlogEntries(bucket), objectsEntry(bucket)]} />
       </Card>
       <Card title="Rules" description={description}>
         {rules.length > 0 ? (
