@@ -47,12 +47,21 @@ def test_standalone_guide_commands_work(reader, guide):
     reader.follow(f"docs/guides/{guide}.md")
 
 
+def pass_pip_settings(reader):
+    settings = {name: value for name, value in os.environ.items() if name.startswith("PIP_")}
+    reader.terminal(HERE).update(settings, XDG_CONFIG_HOME=str(Path.home() / ".config"))
+
+
+@pytest.mark.slow
+def test_api_client_guide_commands_work(reader):
+    pass_pip_settings(reader)
+    reader.follow("docs/guides/api-client.md")
+
+
 @pytest.mark.slow
 @pytest.mark.skipif(not HAS_NAMESPACES, reason="the machine forbids namespaces")
 def test_postgresql_guide_commands_work(reader):
-    # pip needs the user's settings.
-    settings = {name: value for name, value in os.environ.items() if name.startswith("PIP_")}
-    reader.terminal(HERE).update(settings, XDG_CONFIG_HOME=str(Path.home() / ".config"))
+    pass_pip_settings(reader)
     try:
         reader.follow("docs/guides/postgresql.md")
     finally:
