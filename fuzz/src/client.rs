@@ -237,7 +237,7 @@ pub fn policy(input: &[u8]) {
 }
 
 /// A keyring with a secret that no fuzz input was signed with, so every signature must be rejected.
-struct UnknownSecretKeyring;
+pub(crate) struct UnknownSecretKeyring;
 
 impl Keyring for UnknownSecretKeyring {
     fn credential(&self, access_key: &str) -> Option<Credential> {
@@ -246,9 +246,11 @@ impl Keyring for UnknownSecretKeyring {
     }
 }
 
-/// Fuzzes signature verification. The input is the method, path, query and headers, one per line, then an empty line
-/// and the body.
-pub fn signature(input: &[u8]) {
+/// The method, path, query, headers and body of a request.
+type RequestParts<'a> = (&'a str, &'a str, &'a str, Vec<(&'a str, &'a [u8])>, &'a [u8]);
+
+/// Splits an input that has the method, path, query and headers, one per line, then an empty line and the body.
+pub(crate) fn split_request(input: &[u8]) -> Option<RequestParts<'_>> {
     let (method, rest) = split_line(input);
     let (path, rest) = split_line(rest);
     let (query, mut rest) = split_line(rest);
@@ -261,8 +263,14 @@ pub fn signature(input: &[u8]) {
         let (Ok(name), Some(value)) = (std::str::from_utf8(name), value.get(1..)) else { break };
         headers.push((name, value));
     }
-    let [Ok(method), Ok(path), Ok(query)] = [method, path, query].map(std::str::from_utf8) else { return };
-    let request = SignedRequest { method, path, query, headers: &headers, body: rest };
+    let [Ok(method), Ok(path), Ok(query)] = [method, path, query].map(std::str::from_utf8) else { return None };
+    Some((method, path, query, headers, rest))
+}
+
+/// Fuzzes signature verification, with an input for [`split_request`].
+pub fn signature(input: &[u8]) {
+    let Some((method, path, query, headers, body)) = split_request(input) else { return };
+    let request = SignedRequest { method, path, query, headers: &headers, body };
     // The time at which the corpus inputs were signed.
     let now = Now { ms: 1_700_000_000_000, skew_ms: SKEW_MS };
     assert!(verify(&request, "dynamodb", &UnknownSecretKeyring, now).is_err(), "a forged signature was accepted");
