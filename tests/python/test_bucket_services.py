@@ -124,6 +124,11 @@ def test_bucket_policy_decides_on_rules_imports_exports_code_and_firehose(node):
     with denied():
         user.client("s3").put_bucket_notification_configuration(Bucket=bucket.name, NotificationConfiguration={})
 
+    bucket.deny_all("s3:ListBucket")
+    rules = {"QueueConfigurations": [{"QueueArn": bucket.queue_arn, "Events": [CREATED]}]}
+    with denied("s3:ListBucket"):
+        user.client("s3").put_bucket_notification_configuration(Bucket=bucket.name, NotificationConfiguration=rules)
+
     bucket.deny_all("s3:GetObject", StringEquals={"s3:ExistingObjectTag/secret": "yes"})
     source = {"S3BucketSource": {"S3Bucket": bucket.name}, "InputFormat": "DYNAMODB_JSON"}
     with denied("s3:GetObject"):

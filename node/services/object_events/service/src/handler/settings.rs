@@ -19,6 +19,7 @@ use stator_environment::Bucket;
 use stator_gateway::{Allowed, Call, Keys};
 use stator_messages::{Append, EntityId, Mode};
 use stator_messaging::Backlog;
+use stator_policy::EVERY_VALUE;
 use stator_s3_model::state::{Buckets, NamedResource};
 use std::{sync::Arc, time::Duration};
 
@@ -69,6 +70,7 @@ impl Request<'_> {
             self.header("x-amz-skip-destination-validation").is_some_and(|text| text.eq_ignore_ascii_case("true"));
         // Leave out the existing destinations, so that a deleted one does not block changes, and none is tested again.
         let old = NotifyingBuckets::configuration(&catalog, self.bucket);
+        self.check_listing_not_denied(&old, &configuration)?;
         let mut added = configuration.clone();
         added.rules.retain(|rule| !skipped && old.rules.iter().all(|known| known.destination != rule.destination));
         destinations::check(gateway, &catalog, self.bucket, &added)?;
@@ -155,6 +157,16 @@ impl Request<'_> {
             });
         }
         Ok(all)
+    }
+
+    /// Events show the keys of objects. AWS asks for no permission to list them, so only a `Deny` counts.
+    fn check_listing_not_denied(&self, old: &Configuration, new: &Configuration) -> Result<(), Error> {
+        let adds_bus = new.sends_to_eventbridge && !old.sends_to_eventbridge;
+        if !adds_bus && new.rules.iter().all(|rule| old.rules.contains(rule)) {
+            return Ok(());
+        }
+        let keys = Keys::default().with("s3:prefix", [EVERY_VALUE]);
+        self.call.check_not_denied(action("ListBucket"), &NamedResource::bucket(self.bucket), &keys)
     }
 
     fn own_id(&self, catalog: &Catalog) -> Option<u128> {

@@ -200,7 +200,7 @@ proptest! {
 #[test]
 fn rules_of_an_own_bucket_never_apply_to_another_bucket_of_its_name() {
     use stator_s3_model::state as s3;
-    let mut catalog = Catalog::default();
+    let mut catalog = testing::cluster(1);
     let mut step = |change: stator_catalog::Change| {
         let outcome = catalog.step(change, &Stamp { now_ms: 1 });
         (outcome, NotifyingBuckets::configuration(&catalog, "b").rules.len())
