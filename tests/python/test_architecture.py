@@ -118,7 +118,8 @@ def test_model_crates_of_services_depend_on_nothing_that_does_io():
 
 def test_each_service_has_only_a_model_and_a_service_crate():
     found = {str(folder) for folder, _ in crates().values() if folder.parts[0] == "services"}
-    assert {name for name in found if not name.endswith(("/model", "/service"))} == {"services/lambda/functions"}
+    others = {name for name in found if not name.endswith(("/model", "/service"))}
+    assert others == {"services/lambda/functions", "services/s3/store"}
 
 
 # The functions that reach a backend without an authorization decision, each with its reason.
@@ -126,6 +127,8 @@ WITHOUT_DECISION = {
     "admin/src/remote.rs: audit_parameters": "reads only the catalog",
     "gateway/src/authorization.rs: authorize_trust": "authentication is disabled",
     "services/backup/service/src/handler/remote.rs: describe": "the decision needs the table's tags and policy",
+    "services/cognito/service/src/handler.rs: answer": "the operation checks a password, a code or a token",
+    "services/cognito/service/src/public/oauth.rs: answer": "checks a client's secret, or returns public keys",
     "services/dax/service/src/server.rs: new": "attribute lists are part of the protocol's encoding",
     "services/dynamodb/service/src/handler/items.rs: authorized_tables": "the request names no table",
     "services/dynamodb/service/src/handler/items.rs: look_up_table": "reads only the catalog",
@@ -133,6 +136,8 @@ WITHOUT_DECISION = {
     "services/iam/service/src/handler.rs: prepare_catalog": "adopts keys and roles, which changes no permission",
     "services/lambda/service/src/handler.rs: download": "the URL has its own token",
     "services/logs/service/src/authorization.rs: authorize": "the decision needs the group's tags",
+    "services/s3/service/src/authorization.rs: authorized_object": "the decision needs the object's tags",
+    "services/s3/service/src/multipart.rs: authorized_upload": "the decision needs the upload's tags",
     "services/step_functions/service/src/handler/activities.rs: authorize_callback": "reads only the catalog",
     "services/step_functions/service/src/handler/request.rs: machine_to_start": "reads only the catalog",
     "services/sts/service/src/access_keys.rs: caller_identity": "needs no permission, as at AWS",
@@ -142,7 +147,7 @@ WITHOUT_DECISION = {
 
 
 def test_only_the_listed_functions_reach_a_backend_without_an_authorization_decision():
-    escape = re.compile(r"[.:](get_unchecked|skip_authorization)\b")
+    escape = re.compile(r"[.:](get_unchecked|skip_authorization|allow_anyone)\b")
     found = {
         f"{relative.relative_to('node')}: {function[2]}"
         for relative, code in counts.sources()

@@ -15,6 +15,7 @@ use stator_cluster::{ChangeError, Node};
 use stator_environment::BoxFuture;
 use stator_global_tables_service::Links;
 use stator_item::NodeId;
+use stator_s3_store::ObjectStore;
 use stator_transport::{Admission, JoinReply, JoinRequest, JoinedNode, LinkRegionReply, LinkRegionRequest, Refusal};
 use std::{
     net::IpAddr,
@@ -28,28 +29,28 @@ pub const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// must accept peer connections in order to start.
 pub struct JoinPolicy {
     audit: Arc<Audit>,
-    links: OnceLock<Arc<Links>>,
+    started: OnceLock<(Arc<Links>, Arc<ObjectStore>)>,
 }
 
 impl JoinPolicy {
     pub fn new(audit: Arc<Audit>) -> JoinPolicy {
-        JoinPolicy { audit, links: OnceLock::new() }
+        JoinPolicy { audit, started: OnceLock::new() }
     }
 
     /// Starts accepting join and link requests. Call this once the node has started.
-    pub fn enable(&self, links: Arc<Links>) {
+    pub fn enable(&self, links: Arc<Links>, objects: Arc<ObjectStore>) {
         // Ignore a second call, which would be a bug: a process runs only one node.
-        let _ = self.links.set(links);
+        let _ = self.started.set((links, objects));
     }
 
-    fn links(&self) -> Result<Arc<Links>, Refusal> {
-        self.links.get().cloned().ok_or_else(|| Refusal::Unavailable("the node is still starting".to_owned()))
+    fn started(&self) -> Result<(Arc<Links>, Arc<ObjectStore>), Refusal> {
+        self.started.get().cloned().ok_or_else(|| Refusal::Unavailable("the node is still starting".to_owned()))
     }
 }
 
 impl Admission for JoinPolicy {
     fn admit(&self, request: JoinRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<JoinReply, Refusal>> {
-        let links = self.links();
+        let started = self.started();
         let parameters =
             json!({ "address": truncate_text(&request.advertised_address), "zone": truncate_text(&request.zone) });
         let event = Event {
@@ -59,7 +60,10 @@ impl Admission for JoinPolicy {
         };
         let mut recorded = AuditGuard::start(&self.audit, event);
         Box::pin(async move {
-            let outcome = async { admit(links?.node(), request, &mut recorded.event.identity).await }.await;
+            let outcome = match started {
+                Ok((links, objects)) => admit(links.node(), &objects, request, &mut recorded.event.identity).await,
+                Err(refusal) => Err(refusal),
+            };
             recorded.event.response = outcome.as_ref().map_or(Value::Null, |reply| json!({ "node": reply.node_id }));
             record_outcome(recorded, outcome)
         })
@@ -70,7 +74,7 @@ impl Admission for JoinPolicy {
         request: LinkRegionRequest,
         from: Option<IpAddr>,
     ) -> BoxFuture<'static, Result<LinkRegionReply, Refusal>> {
-        let links = self.links();
+        let links = self.started().map(|(links, _)| links);
         let region = request.clusters.first().map(|cluster| truncate_text(&cluster.region));
         let parameters = json!({ "region": region, "withKeys": request.with_keys });
         let event = Event {
@@ -109,7 +113,12 @@ fn record_outcome<R>(mut recorded: AuditGuard, outcome: Result<R, Refusal>) -> R
 }
 
 /// Adds the requesting node to the cluster. Sets `caller`, for the audit log, once the join secret is verified.
-async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Result<JoinReply, Refusal> {
+async fn admit(
+    node: &Node,
+    objects: &ObjectStore,
+    request: JoinRequest,
+    caller: &mut Identity,
+) -> Result<JoinReply, Refusal> {
     let directory = <[u8; 16]>::try_from(&request.attempt_id[..])
         .map_err(|_| Refusal::Rejected("the join attempt id must be 16 bytes long".to_owned()))?;
     let (directory, token) = (u128::from_be_bytes(directory), hash(&request.token));
@@ -125,6 +134,11 @@ async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Resu
         }
     }
     *caller = Identity::SecretHolder;
+    if let Some(reason) =
+        objects.refusal_of_new_node().await.map_err(|error| Refusal::Unavailable(error.to_string()))?
+    {
+        return Err(Refusal::Rejected(reason));
+    }
     let is_accelerator = request.is_accelerator;
     let start = NodeInfo {
         directory,

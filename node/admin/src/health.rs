@@ -121,8 +121,12 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     let discarding = Vec::from_iter(discard_warning(node, &discards, now_ms));
     let (missing_runtimes, other_versions) = runtimes::problems(node, &catalog, &admin.runner);
     let time_scale = Vec::from_iter(time_scale_notice(admin));
+    let (archive_failure, objects) =
+        tokio::join!(own_failure(&admin.node, &admin.archive, &catalog, probe), admin.objects.warning());
+    let objects = Vec::from_iter(objects.map(|warning| format!("on node {node}, {warning}")));
     NodeHealth {
-        warnings: [own_warnings(admin), admin.links.replica_warnings(&catalog), discarding, missing_runtimes].concat(),
+        warnings: [own_warnings(admin), objects, admin.links.replica_warnings(&catalog), discarding, missing_runtimes]
+            .concat(),
         notices: [own_notices(admin), discard_notices(node, &discards), time_scale, other_versions].concat(),
         lacks_archive: AcceleratorView(&catalog).is_storage_node(admin.node.id()).then_some(admin.archive.is_default),
         unreachable_regions: admin.links.unreachable().into_iter().collect(),
@@ -135,7 +139,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         mapping_lags: stator_lambda_service::admin::own_mapping_lags(&admin.node),
         encryption: Some(admin.encryption.status()),
         disk: Some(disk::describe(&stator_cluster::disk::status(&admin.node))),
-        archive_failure: own_failure(&admin.node, &admin.archive, &catalog, probe).await,
+        archive_failure,
     }
 }
 

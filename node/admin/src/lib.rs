@@ -97,6 +97,7 @@ pub struct Administration {
     pub node: Arc<Node>,
     pub links: Arc<Links>,
     pub archive: Arc<stator_backup_service::Archive>,
+    pub objects: Arc<stator_s3_store::ObjectStore>,
     pub accelerator: Arc<Accelerator>,
     /// Dependencies for tailing streams (`stator tail`).
     pub tails: TailDeps,
@@ -111,7 +112,6 @@ pub struct Administration {
     pub data: PathBuf,
     pub encryption: Arc<dyn EncryptionControl>,
     pub process: NodeProcess,
-    pub is_tls: bool,
     pub notices: NoticeSettings,
     pub isolation: Arc<IsolationDeadline>,
     /// Cancelled at shutdown, to end streaming calls that would otherwise never finish.
@@ -130,10 +130,11 @@ pub struct NoticeSettings {
 /// Returns a line for each API, distribution or token issuer that is failing on this node.
 pub type FailureReporter = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// The sources of the memory statistics and the uptime in a node's status.
+/// The sources of the memory statistics, the protocol and the uptime in a node's status.
 pub struct NodeProcess {
     pub rows: Arc<RocksRows>,
     pub memory_bytes_max: u64,
+    pub is_tls: bool,
     /// When the node started, on its monotonic clock.
     pub started: Duration,
 }
@@ -332,7 +333,7 @@ impl admin_server::Admin for Administration {
         let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.id == self.node.id());
         Ok(Response::new(DiscoverReply {
             addresses: own.into_iter().chain(others).map(|node| node.info.client_address.clone()).collect(),
-            tls: self.is_tls,
+            tls: self.process.is_tls,
             region: catalog.identity().map(|cluster| cluster.region.clone()).unwrap_or_default(),
         }))
     }

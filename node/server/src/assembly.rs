@@ -1,21 +1,21 @@
 //! Starts and stops a node process: opens its components in order, and closes them in reverse order.
 
+mod services;
+
 use crate::{
     access_key::{self, RootKey, aws_env_commands},
     allocator, audit, ca_rotation, console,
     discards::DiscardsFile,
-    encryption::{Rewriter, RewriterDeps, UnlockedKeys},
+    encryption::UnlockedKeys,
     error::ServerError,
     flush::{flush, flush_periodically},
-    functions::{self, NodeFunctions},
+    functions::NodeFunctions,
     incarnations::RollbackGuard,
     listeners::{Listeners, serve},
     membership::{Addresses, MembershipState},
     node_settings::NodeSettings,
     open_files::OpenFiles,
     rebuild, reload, runtimes,
-    settings::accelerator::start_cache,
-    shared_clusters::SharedClusters,
     shutdown::{Signals, failed, removal},
     sockets::{Sockets, accelerator},
     waiting::StartupResponder,
@@ -24,26 +24,22 @@ use crate::{
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use serde_json::json;
+use services::start_services;
 use stator_admin::{
-    Administration, History, JoinPolicy, KeyPair, NodeProcess, Socket,
+    JoinPolicy, KeyPair, NodeProcess, Socket,
     client::{connect, endpoint},
     socket_path, unrestricted_notice,
 };
-use stator_assembly::{JobBackends, Workflows};
 use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeDeps, admin::text};
-use stator_dynamodb_service::tail::TailDeps;
 use stator_environment::{Environment, Rows};
-use stator_faults_service::{Faults, admin::FaultCalls};
-use stator_gateway::{Authentication, PublicEndpoint, Tls};
+use stator_gateway::{Authentication, Tls};
 use stator_global_tables_service::Links;
-use stator_step_functions_service::jsonata::Evaluators;
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows};
 use stator_transport::TonicNetwork;
 use stator_usage_service::Usage;
 use std::{
     collections::BTreeSet,
-    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -52,7 +48,6 @@ use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
 };
-use tokio_util::sync::CancellationToken;
 
 /// How long shutdown waits for in-flight calls from other nodes.
 pub(crate) const NETWORK_STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,7 +123,7 @@ impl NodeResources {
 
     fn process(&self, node_settings: &NodeSettings) -> NodeProcess {
         let (memory_bytes_max, started) = (node_settings.memory_budget().total(), self.environment.clock.elapsed());
-        NodeProcess { rows: self.rows.clone(), memory_bytes_max, started }
+        NodeProcess { rows: self.rows.clone(), memory_bytes_max, is_tls: node_settings.clients.tls.is_some(), started }
     }
 
     fn node_deps(
@@ -158,13 +153,14 @@ impl NodeResources {
 }
 
 /// Runs a node until a signal stops it, which may happen during startup. Calls `on_started` once the node is serving.
-pub async fn run(node_settings: NodeSettings, on_started: impl FnOnce(&RunningNode)) -> Result<(), ServerError> {
+pub async fn run(mut node_settings: NodeSettings, on_started: impl FnOnce(&RunningNode)) -> Result<(), ServerError> {
     allocator::configure(node_settings.memory.0);
     // Make all files private to this user, including those that libraries create.
     umask(Mode::RWXG | Mode::RWXO);
     let mut signals = Signals::listen()?;
     let tls = node_settings.clients.tls.as_ref().map(Tls::load).transpose()?;
     let web_tls = node_settings.clients.web.load_tls()?;
+    node_settings.clients.web.user_pools.load()?;
     // `stator dev` is a foreground tool, and ends with its terminal.
     if node_settings.peers.is_some() {
         signals = signals.without_hangup();
@@ -191,7 +187,7 @@ async fn start(mut node_settings: NodeSettings, [tls, web_tls]: [Option<Tls>; 2]
     let (accelerator, accelerator_url) = accelerator(sockets.accelerator.take(), &node_settings, &addresses).await?;
     let mut membership = MembershipState::establish(&node_settings, &directory, &addresses, &environment).await?;
     let mut opened = NodeResources::open(&node_settings, directory, environment)?;
-    let (client_address, is_tls) = (sockets.client_address()?, tls.is_some());
+    let (client_address, is_tls, region) = (sockets.client_address()?, tls.is_some(), membership.member.region.clone());
     let peer_address = node_settings.peers.is_some().then(|| addresses.peer.clone());
     let (network, rollback_guard) = membership.network(&node_settings, &opened.environment, &mut opened.registry)?;
     let mut gateway = node_settings.gateway(web.as_ref().map(WebPort::port));
@@ -212,8 +208,8 @@ async fn start(mut node_settings: NodeSettings, [tls, web_tls]: [Option<Tls>; 2]
     let discards = DiscardsFile::start(&node, &node_settings.data, &node_settings.storage.encryption);
     node.run("ca rotation", ca_rotation::run(node.clone(), network.clone(), membership.credentials.clone()));
     let links = Links::start(&node, network.clone(), &mut opened.registry);
-    join_policy.enable(links.clone());
-    let region = membership.member.region.clone();
+    let objects = node_settings.stores.start_object_store(&node, node_settings.time_scale(), &mut opened.registry);
+    join_policy.enable(links.clone(), objects.clone());
     let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
     let mut background = vec![tokio::spawn(membership.follow(node.clone(), network.clone()))];
     background.push(tokio::spawn(flush_periodically(opened.rows.clone(), opened.failure.clone())));
@@ -222,7 +218,7 @@ async fn start(mut node_settings: NodeSettings, [tls, web_tls]: [Option<Tls>; 2]
     let (plain, plain_address) = Sockets::plain_listener(is_tls, client_address).await?;
     let endpoints = (plain_address, &gateway.public_endpoint);
     let (administration, functions, workflows) =
-        start_services(&node_settings, &mut opened, &links, &network, &audit, endpoints)?;
+        start_services(&node_settings, &mut opened, &links, &network, &audit, objects, endpoints)?;
     let socket = Socket::serve(admin_path, administration.clone())?;
     let gateway = (gateway, &node_settings, console::handler(&node_settings.clients, &region));
     let others = (plain, sockets.operators, accelerator);
@@ -265,85 +261,6 @@ pub(crate) async fn open_directory(
     let directory = DataDirectory::open(&node_settings.data)?;
     node_settings.storage.encryption = keys.commit(&directory)?;
     Ok((admin_path, sockets, directory))
-}
-
-/// Starts Lambda functions, the backup archive, the background jobs and the read cache. Functions reach the node at
-/// `plain_address`.
-fn start_services(
-    node_settings: &NodeSettings,
-    opened: &mut NodeResources,
-    links: &Arc<Links>,
-    network: &Arc<TonicNetwork>,
-    audit: &Arc<Audit>,
-    endpoints: (SocketAddr, &PublicEndpoint),
-) -> Result<(Arc<Administration>, NodeFunctions, Workflows), ServerError> {
-    let (node, is_tls) = (links.node(), node_settings.clients.tls.is_some());
-    let shared = SharedClusters::start(node_settings, links, (network, &opened.rows), &mut opened.registry);
-    let (settings, scale) = (node_settings.all_settings(), node_settings.time_scale());
-    let function_settings = (&node_settings.functions, node_settings.invocation(is_tls), scale);
-    let (data, buckets) = (&node_settings.data, node_settings.stores.buckets(node));
-    let storage = (data.as_path(), opened.rows.space().clone(), &node_settings.encryption);
-    let functions = functions::open(function_settings, storage, endpoints, links, buckets, &mut opened.registry)?;
-    set_resource_probe(node, node_settings, &opened.rows);
-    let (split_bytes, space) = (settings.jobs.balancer.split_bytes, opened.rows.space().clone());
-    let archive = node_settings.stores.open(node, data, space, split_bytes, scale, &mut opened.registry);
-    links.strong_tables().into_iter().for_each(|tables| _ = archive.strong_tables.set(tables.clone()));
-    links.serve_archive(Arc::new(stator_backup_service::ArchiveServer(archive.clone())));
-    let ((invoker, log), acme) = (functions.for_jobs(), node_settings.clients.web.acme.service());
-    let jsonata = Arc::new(Evaluators::new(&mut opened.registry));
-    let faults = node_settings.clients.allows_faults.then(|| Faults::start(node, &mut opened.registry));
-    let fault_calls = FaultCalls::start(node, network.clone(), faults.clone());
-    let workflows = {
-        let (network, archive, is_simulated) = (network.clone(), archive.clone(), false);
-        let partition_client = stator_global_tables_service::with_strong_tables(links, node.partition_client());
-        let backends =
-            JobBackends { partition_client, network, invoker, log, jsonata, archive, acme, faults, is_simulated };
-        stator_assembly::start(node, &settings, backends, &mut opened.registry)
-    };
-    let cache = start_cache(node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
-    let usage = Usage::start(node, network.clone(), node_settings.events.usage.service(), &mut opened.registry);
-    functions.meter(usage.clone());
-    // Start this after the functions, which delete their plain code, because it reports the node as encrypted.
-    let rewriter = RewriterDeps {
-        data: data.clone(),
-        log_path: opened.directory.log_path(),
-        settings: node_settings.encryption.clone(),
-        encryption: node_settings.storage.encryption.clone(),
-        node: node.clone(),
-        rows: opened.rows.clone(),
-        log: opened.log.clone(),
-        shared,
-        audit: audit.clone(),
-    };
-    let administration = Arc::new(Administration {
-        node: node.clone(),
-        links: links.clone(),
-        archive,
-        accelerator: cache.clone(),
-        tails: TailDeps::new(node, &mut opened.registry),
-        logs: functions.logs.clone(),
-        audit: audit.clone(),
-        runner: functions.runner.clone(),
-        history: History::new(&opened.log_metrics),
-        usage,
-        faults: fault_calls,
-        remote: Default::default(),
-        environment: opened.environment.clone(),
-        data: node_settings.data.clone(),
-        encryption: Rewriter::start(rewriter, &mut opened.registry),
-        process: opened.process(node_settings),
-        is_tls,
-        notices: node_settings.notices(endpoints.1),
-        isolation: Arc::default(),
-        stopping: CancellationToken::new(),
-    });
-    Ok((administration, functions, workflows))
-}
-
-fn set_resource_probe(node: &Node, node_settings: &NodeSettings, rows: &RocksRows) {
-    let is_disk_shared = node_settings.peers.as_ref().is_some_and(|peers| peers.is_disk_shared);
-    let probe = crate::resources::probe((!is_disk_shared).then(|| node_settings.data.clone()), rows.space().clone());
-    stator_cluster::balance::set_probe(node, probe);
 }
 
 /// Creates the cluster's root access key if it needs one, and records changes of root keys in the audit log.

@@ -39,6 +39,7 @@ mod sockets;
 mod time_scale;
 pub mod trust;
 mod waiting;
+mod user_pools;
 mod web;
 mod webhooks;
 mod workflow_apis;

@@ -1,6 +1,6 @@
 //! Starts and stops the node's client-facing servers (HTTP and DAX).
 
-use crate::{functions::NodeFunctions, isolation, node_settings::NodeSettings, trust};
+use crate::{functions::NodeFunctions, isolation, node_settings::NodeSettings, trust, user_pools::UserPools};
 use prometheus_client::registry::Registry;
 use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health, serve_history};
 use stator_api_gateway_service::{Connections, control::Inspector};
@@ -37,6 +37,7 @@ pub struct Listeners {
     pub connections: Arc<Connections>,
     pub engine: Arc<Engine>,
     pub workflows: Workflows,
+    pub user_pools: UserPools,
     shutdown: CancellationToken,
     serving: Vec<JoinHandle<()>>,
 }
@@ -51,25 +52,15 @@ pub fn serve(
     (NodeFunctions { functions, metrics, .. }, workflows, network): (&NodeFunctions, &Workflows, Arc<TonicNetwork>),
     mut registry: Registry,
 ) -> Listeners {
-    let Administration { node, links, accelerator: cache, logs, environment, data, .. } = &**administration;
+    let Administration { node, links, accelerator: cache, logs, environment, .. } = &**administration;
     let (clients, shutdown) = (&node_settings.clients, CancellationToken::new());
     isolation::start(node, administration.isolation.clone(), clients.isolation_timeout, &mut registry);
-    let (ready, probed_node) = (readiness_check(administration), node.clone());
-    let alive: LiveNodes = Arc::new(move || probed_node.alive());
-    let health = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
-    registry.register_collector(Box::new(health));
     let fetcher = trust::oidc_fetcher(environment.clone(), clients.oidc_ca_file.clone());
-    let oidc = Some(Arc::new(Verifier::new(environment.clone(), Box::new(fetcher), &mut registry)));
+    let user_pools = UserPools::new(node_settings, administration, functions.clone(), &mut registry);
+    let verifier = Verifier::new(environment.clone(), Box::new(fetcher), &mut registry);
     let connections = Connections::start(node, network, functions.clone(), &mut registry);
     let engine = Engine::new(environment.clone(), &mut registry);
-    let probed_node = node.clone();
-    let probes = Probes {
-        alive: clients.localnodes.then_some(alive),
-        no_majority: Some(Box::new(move || NoMajority::seen_by(&probed_node))),
-        isolation: administration.isolation.clone(),
-        static_files,
-        ..Probes::new(ready, registry)
-    };
+    let probes = Probes { static_files, ..probes(administration, clients.localnodes, registry) };
     settings.allowed_hosts.extend(crate::sandbox_https::service_hosts(node));
     let audit = Some(administration.audit.clone());
     let deps = GatewayDeps { environment: environment.clone(), tables: node.clone(), probes, settings, audit };
@@ -83,7 +74,9 @@ pub fn serve(
         metrics: Some(metrics.clone()),
         links: Some(links.clone()),
         archive: Some(administration.archive.clone()),
-        oidc,
+        objects: Some(administration.objects.clone()),
+        oidc: Some(Arc::new(verifier.with_local_issuers(user_pools.cognito.clone()))),
+        cognito: Some(user_pools.cognito.clone()),
         webhook_hosts: node_settings.events.webhook_hosts(),
         has_acme: clients.web.acme.acme_directory.is_some(),
         sqs: stator_sqs_service::handler::Settings {
@@ -111,7 +104,21 @@ pub fn serve(
         .into_iter()
         .filter_map(|(listener, port)| Some(tokio::spawn(gateway.clone().serve(listener?, port, shutdown.clone()))));
     let serving = dax_server.map(tokio::spawn).into_iter().chain(serving).collect();
-    Listeners { gateway, inspector, connections, engine, workflows: workflows.clone(), shutdown, serving }
+    Listeners { gateway, inspector, connections, engine, workflows: workflows.clone(), user_pools, shutdown, serving }
+}
+
+fn probes(administration: &Administration, lists_nodes: bool, mut registry: Registry) -> Probes {
+    let (Administration { node, data, isolation, .. }, ready) = (administration, readiness_check(administration));
+    let health = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
+    registry.register_collector(Box::new(health));
+    let (listing_node, probed_node) = (node.clone(), node.clone());
+    let alive: LiveNodes = Arc::new(move || listing_node.alive());
+    Probes {
+        alive: lists_nodes.then_some(alive),
+        no_majority: Some(Box::new(move || NoMajority::seen_by(&probed_node))),
+        isolation: isolation.clone(),
+        ..Probes::new(ready, registry)
+    }
 }
 
 fn readiness_check(administration: &Administration) -> ReadinessCheck {

@@ -1,5 +1,7 @@
-//! The node's configured object stores: the backup archive, and the buckets that clients may use.
+//! The node's configured object stores: the backup archive, the store of the cluster's own buckets, and the outside
+//! buckets that clients may use.
 
+mod own_buckets;
 mod temporary;
 
 use crate::{
@@ -11,10 +13,11 @@ use prometheus_client::registry::Registry;
 use stator_backup_model::archive::Keyring;
 use stator_backup_service::{Archive, ArchiveDeps};
 use stator_catalog::{AcceleratorView, TimeScale};
-use stator_cluster::Node;
+use stator_cluster::{Node, system_tables::SystemItems};
 use stator_cluster_backup_service::ClusterBackup;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects, Space};
 use stator_objects::{DataDisk, FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
+use stator_s3_store::ObjectStore;
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
@@ -23,7 +26,7 @@ use std::{
 };
 
 const NO_BUCKETS: &str =
-    "start every node with --buckets FOLDER (each subdirectory is a bucket) or with --buckets s3://";
+    "is not a bucket of this cluster: create it, or start every node with --buckets FOLDER or --buckets s3://";
 
 /// The node's object stores. They are set up before the node starts, without contacting any server, so that invalid
 /// settings leave nothing behind.
@@ -34,6 +37,9 @@ pub struct ObjectStores {
     archive_is_default: bool,
     archive_keys: Vec<ArchiveKey>,
     archive_interval: Duration,
+    /// The store of the objects in the cluster's own buckets, and its location.
+    object_store: (Arc<dyn Objects>, ArchiveLocation),
+    object_store_is_default: bool,
     access: ArchiveAccess,
     /// Files and folders that functions must not see.
     pub secrets: Vec<PathBuf>,
@@ -55,10 +61,21 @@ impl ObjectStores {
         };
         let mut folders = Vec::from_iter(archive_folder.clone());
         let data_disk = DataDisk::default();
-        let archive: Arc<dyn Objects> = match &archive_folder {
-            Some(folder) => Arc::new(FolderObjects::new(folder.clone()).beside(data_disk.clone())),
-            None => archive_at(&location, access)?,
+        let open = |location: &ArchiveLocation| match location {
+            ArchiveLocation::Folder(folder) => {
+                Ok(Arc::new(FolderObjects::new(folder.clone()).beside(data_disk.clone())) as Arc<dyn Objects>)
+            }
+            ArchiveLocation::S3(_) => archive_at(location, access),
         };
+        let objects_at = settings.object_store.clone().unwrap_or_else(|| ArchiveLocation::Folder(data.join("objects")));
+        if settings.object_store.is_some() && (contains(&location, &objects_at) || contains(&objects_at, &location)) {
+            let advice = "--object-store and --archive overlap: give each its own directory or prefix";
+            return Err(ServerError::Usage(advice.to_owned()));
+        }
+        if let ArchiveLocation::Folder(folder) = &objects_at {
+            folders.push(folder.clone());
+        }
+        let (archive, object_store) = (open(&location)?, (open(&objects_at)?, objects_at));
         let buckets_location = settings.buckets.clone().unwrap_or(BucketsLocation::Folder(default_buckets(&data)));
         let buckets: Option<Arc<dyn Buckets>> = match buckets_location.clone() {
             BucketsLocation::None => None,
@@ -77,6 +94,8 @@ impl ObjectStores {
             archive_is_default: access.archive.is_none(),
             archive_keys: access.keys()?,
             archive_interval: settings.archive_interval.unwrap_or(interval),
+            object_store,
+            object_store_is_default: settings.object_store.is_none(),
             access: access.clone(),
             secrets: access.archive_key_file.iter().cloned().chain(tokens).chain(outside).collect(),
             buckets,
@@ -105,8 +124,8 @@ impl ObjectStores {
     pub fn open(
         &self,
         node: &Arc<Node>,
-        data: &Path,
-        space: Arc<Space>,
+        buckets: Arc<dyn Buckets>,
+        (data, space): (&Path, Arc<Space>),
         split_bytes: u64,
         scale: TimeScale,
         registry: &mut Registry,
@@ -124,21 +143,34 @@ impl ObjectStores {
             is_default: self.archive_is_default,
             keys: Keyring::new(&self.archive_keys),
             open_other: Arc::new(other),
-            buckets: self.buckets(node),
+            buckets,
             temporary: temporary::temporary_files(data.to_owned(), space),
             settings,
         };
         Archive::new(node, deps, registry)
     }
 
-    /// Returns the buckets that clients may use.
-    pub fn buckets(&self, node: &Arc<Node>) -> Arc<dyn Buckets> {
-        Arc::new(AllowedBuckets {
+    /// Opens the objects of the cluster's own buckets, and starts their garbage collector.
+    pub fn start_object_store(&self, node: &Arc<Node>, scale: TimeScale, registry: &mut Registry) -> Arc<ObjectStore> {
+        let mut settings = stator_s3_store::Settings { is_local: self.object_store_is_default, ..Default::default() };
+        crate::time_scale::shorten_object_store(&mut settings, scale);
+        let items = SystemItems { partition_client: node.partition_client(), tables: node.clone() };
+        let store =
+            ObjectStore::new(items, node.environment().clone(), self.object_store.0.clone(), settings, registry);
+        store.start_collector(node);
+        store
+    }
+
+    /// Returns the buckets that clients may use. `store` has the objects of the cluster's own.
+    pub fn buckets(&self, node: &Arc<Node>, store: Arc<ObjectStore>) -> Arc<dyn Buckets> {
+        let outside = Arc::new(AllowedBuckets {
             buckets: self.buckets.clone(),
             location: self.buckets_location.clone(),
             is_default: self.buckets_are_default,
+            object_store: self.object_store.1.clone(),
             node: Arc::downgrade(node),
-        })
+        });
+        Arc::new(own_buckets::AllBuckets { node: Arc::downgrade(node), store, outside })
     }
 }
 
@@ -193,6 +225,7 @@ struct AllowedBuckets {
     /// Whether the buckets are in the default local directory. Other nodes cannot see it, so it is allowed only with a
     /// single storage node.
     is_default: bool,
+    object_store: ArchiveLocation,
     node: Weak<Node>,
 }
 
@@ -204,15 +237,31 @@ impl Buckets for AllowedBuckets {
             Some(buckets) if !self.is_default || AcceleratorView(&catalog).storage_nodes().count() <= 1 => {
                 buckets.open(bucket)?
             }
-            _ => return Err(ObjectError::NoSuchBucket(format!("this cluster has no buckets: {NO_BUCKETS}"))),
+            _ => return Err(ObjectError::NoSuchBucket(format!("{} {NO_BUCKETS}", bucket.name))),
         };
+        let hide = |objects: Arc<dyn Objects>, location| match prefix_in_bucket(location, &self.location, &bucket.name)
+        {
+            Some(prefix) => Arc::new(PrefixFilter::new(objects, &prefix)) as Arc<dyn Objects>,
+            None => objects,
+        };
+        let objects = hide(objects, self.object_store.clone());
         // The archive's copy is set while the node runs, so `self.buckets` hides only the archive itself.
         let Some(copy) = &catalog.section::<ClusterBackup>().copy else { return Ok(objects) };
         let copy = copy.location.parse().map_err(ObjectError::Denied)?;
-        Ok(match prefix_in_bucket(copy, &self.location, &bucket.name) {
-            Some(prefix) => Arc::new(PrefixFilter::new(objects, &prefix)),
-            None => objects,
-        })
+        Ok(hide(objects, copy))
+    }
+}
+
+/// Returns whether `inner` is `outer` or lies inside it.
+fn contains(outer: &ArchiveLocation, inner: &ArchiveLocation) -> bool {
+    match (outer, inner) {
+        (ArchiveLocation::Folder(outer), ArchiveLocation::Folder(inner)) => {
+            real_path(inner).starts_with(real_path(outer))
+        }
+        (ArchiveLocation::S3(outer), ArchiveLocation::S3(inner)) => {
+            outer.bucket() == inner.bucket() && Path::new(&inner.clone().split().1).starts_with(outer.clone().split().1)
+        }
+        _ => false,
     }
 }
 

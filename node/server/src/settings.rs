@@ -12,6 +12,7 @@ pub mod functions;
 pub mod secret;
 pub mod time;
 pub mod usage;
+pub mod user_pools;
 pub mod values;
 pub mod web;
 

@@ -30,6 +30,12 @@ pub(crate) fn shorten_archive(settings: &mut stator_backup_service::Settings, sc
     shorten(periods, scale);
 }
 
+pub(crate) fn shorten_object_store(settings: &mut stator_s3_store::Settings, scale: TimeScale) {
+    shorten([&mut settings.collection_interval, &mut settings.grace_period], scale);
+    // An upload fails if it pauses for half of this time.
+    settings.grace_period = settings.grace_period.max(Duration::from_secs(20));
+}
+
 fn shorten<const COUNT: usize>(periods: [&mut Duration; COUNT], scale: TimeScale) {
     for period in periods {
         *period = scale.shorten(*period);

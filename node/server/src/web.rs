@@ -11,6 +11,7 @@ use crate::{
     settings::web::WebSettings,
     sockets::{BoundSocket, Sockets},
     trust,
+    user_pools::WithUserPools,
     workflow_apis::WorkflowApis,
 };
 use stator_admin::Administration;
@@ -19,8 +20,10 @@ use stator_api_gateway_service::{
     listener::{AllowedHosts, Server, Settings, Upstream, UpstreamSettings, VpcEndpoint},
 };
 use stator_cloudfront_service::serve::{Edge, EdgeCertificates, EdgeDeps, EdgeRedirect};
+use stator_cognito_service::public::PublicApi;
 use stator_environment::{Environment, TokioTasks};
 use stator_gateway::{PublicEndpoint, Tls};
+use stator_mail::Mailer;
 use std::{net::SocketAddr, ops::Range, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -143,7 +146,7 @@ impl WebPort {
         self,
         node_settings: &NodeSettings,
         Administration { node, notices, .. }: &Administration,
-        Listeners { gateway, inspector, connections, engine, workflows, .. }: &Listeners,
+        Listeners { gateway, inspector, connections, engine, workflows, user_pools, .. }: &Listeners,
         functions: &NodeFunctions,
         plain_address: SocketAddr,
     ) -> WebServer {
@@ -165,6 +168,7 @@ impl WebPort {
             functions: functions.functions.clone(),
             logs: functions.logs.clone(),
             upstream: upstream.clone(),
+            local_issuers: user_pools.cognito.clone(),
             tasks: environment.tasks.clone(),
             connections: connections.clone(),
             socket_limits: clients.web.socket_limits(),
@@ -177,9 +181,7 @@ impl WebPort {
         let mut registry = gateway.probes.registry.lock();
         let handler = DataPlane::new(deps, &mut registry);
         inspector.attach(&handler);
-        let plane = Arc::downgrade(&handler);
-        let report = move || plane.upgrade().map(|plane| plane.describe_failures()).unwrap_or_default();
-        notices.public_failures.get_or_init(|| Box::new(report));
+        notices.public_failures.get_or_init(|| failure_reporter(&handler, user_pools.mailer.clone()));
         let deps = EdgeDeps {
             gateway: gateway.clone(),
             apis: handler.clone(),
@@ -197,14 +199,23 @@ impl WebPort {
         }
         let server = Server::new(environment, settings, &mut registry);
         workflows.tasks.connect_apis(WorkflowApis::new(&handler, &server));
-        functions.https.serve(&server, handler.clone());
-        let serving = server.serve(listener, edge, shutdown.clone());
+        let pools = Arc::new(PublicApi::new(gateway.clone(), user_pools.cognito.clone()));
+        functions.https.serve(&server, Arc::new(WithUserPools { pools: pools.clone(), next: handler.clone() }));
+        let serving = server.serve(listener, Arc::new(WithUserPools { pools, next: edge }), shutdown.clone());
         let serving = runtime.handle.spawn(async move {
             serving.await;
             handler.close().await;
         });
         WebServer { url, serving, shutdown, _runtime: runtime }
     }
+}
+
+fn failure_reporter(plane: &Arc<DataPlane>, mailer: Arc<Mailer>) -> Box<dyn Fn() -> Vec<String> + Send + Sync> {
+    let plane = Arc::downgrade(plane);
+    Box::new(move || {
+        let of_apis = plane.upgrade().map(|plane| plane.describe_failures()).unwrap_or_default();
+        mailer.describe_failure().into_iter().chain(of_apis).collect()
+    })
 }
 
 impl WebServer {

@@ -38,7 +38,10 @@ pub(super) async fn describe(
     };
     let age_max = reuse_time(admin.node.catalog().partitions().count(), REUSE_PER_PARTITION);
     let overview = admin.remote.overview.get(&*admin.environment.clock, age_max, collect).await;
-    DescribeClusterReply { tls: admin.is_tls, ..overview.page(&request, &denied_tables(&overview.tables, rights)) }
+    DescribeClusterReply {
+        tls: admin.process.is_tls,
+        ..overview.page(&request, &denied_tables(&overview.tables, rights))
+    }
 }
 
 /// The cluster status, prepared once for all callers.

@@ -1,4 +1,4 @@
-//! Hides the backup archive from clients that use the bucket in which it is stored.
+//! Hides the backup archive, or the store of the cluster's own buckets, from clients that use the bucket that holds it.
 
 use bytes::Bytes;
 use stator_environment::{Object, ObjectCall, ObjectError, Objects};
@@ -30,7 +30,7 @@ impl PrefixFilter {
         if self.is_hidden(key) {
             let location = self.objects.location();
             return Err(ObjectError::Denied(format!(
-                "{location}/{key} is inside the backup archive: choose another bucket or prefix"
+                "{location}/{key} is inside the backup archive or --object-store: choose another bucket or prefix"
             )));
         }
         Ok(())

@@ -26,6 +26,10 @@ pub struct ArchiveSettings {
     /// node, buckets/ in the data directory]
     #[arg(long, env = "STATOR_BUCKETS", value_name = "LOCATION", help_heading = "Backups")]
     pub buckets: Option<BucketsLocation>,
+    /// Where to store the objects of the cluster's own S3 buckets: a directory or `s3://BUCKET/PREFIX`. All nodes must
+    /// use the same store [default: on a single node, objects/ in the data directory]
+    #[arg(long, env = "STATOR_OBJECT_STORE", value_name = "LOCATION", help_heading = "Backups")]
+    pub object_store: Option<ArchiveLocation>,
 }
 
 /// The location, keys and S3 endpoint needed to read an archive.

@@ -75,6 +75,8 @@ pub struct WebSettings {
     pub web_socket_duration_max: Duration,
     #[command(flatten)]
     pub acme: super::acme::AcmeSettings,
+    #[command(flatten)]
+    pub user_pools: super::user_pools::UserPoolSettings,
 }
 
 impl WebSettings {
@@ -85,6 +87,11 @@ impl WebSettings {
             idle_timeout: self.web_socket_idle_timeout,
             duration_max: self.web_socket_duration_max,
         }
+    }
+
+    /// Returns the files that functions must not read.
+    pub fn secret_files(&self) -> Vec<PathBuf> {
+        self.web_tls_key.iter().chain(&self.user_pools.smtp_password_file).cloned().collect()
     }
 
     /// Returns whether `--web-listen` serves HTTPS.

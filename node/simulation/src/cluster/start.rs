@@ -51,6 +51,7 @@ pub(super) async fn start(
         log: functions,
         jsonata: Arc::new(InProcess),
         archive: archive.clone(),
+        objects: None,
         acme: None,
         faults,
         is_simulated: true,
