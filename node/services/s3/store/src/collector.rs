@@ -2,7 +2,7 @@
 //!
 //! Each pass lists the cluster's prefix of the store, and then reads the rows. A blob that is unreferenced and has not
 //! grown for one grace period is *abandoned*: its upload can no longer be committed. It is deleted after a second grace
-//! period, which is for its readers. Both are measured on this node's monotonic clock, and a restart begins them anew.
+//! period, which is for its readers. Both are measured on this node's monotonic clock, and a restart begins them again.
 
 use crate::{
     BucketId, ObjectStore, Part, StoreError, Upload,

@@ -122,8 +122,13 @@ impl ObjectStore {
         id: UploadId,
         completion: Completion,
     ) -> Result<StoredObject, StoreError> {
-        let completed =
-            || async { Ok::<_, StoreError>(self.head(bucket, key).await?.filter(|it| it.summary.version == id)) };
+        let etag = multipart_etag(&completion.parts);
+        let completed = || async {
+            match self.head(bucket, key).await?.filter(|object| object.summary.version == id) {
+                Some(object) if object.summary.etag != etag => Err(StoreError::NoSuchUpload),
+                object => Ok(object),
+            }
+        };
         let object = match completed().await? {
             Some(object) => object,
             None => match self.assemble(bucket, key, id, completion).await {
@@ -153,9 +158,7 @@ impl ObjectStore {
         if completion.size.is_some_and(|expected| expected != size) {
             return Err(invalid("the parts do not have the total size that the request states"));
         }
-        let mut etag = Hashers::new(None);
-        parts.iter().for_each(|part| etag.update(&part.md5));
-        let etag = format!("{}-{}", hex::encode(etag.finish().0), parts.len());
+        let etag = multipart_etag(&completion.parts);
         let content = Content { data_key: upload.data_key, blobs: parts.iter().map(|part| part.blob).collect() };
         // Combining 10,000 CRCs takes too long for a thread that serves requests.
         let checksum = move || object_checksum(upload.checksum, &parts, completion.checksum.as_ref());
@@ -176,6 +179,13 @@ impl ObjectStore {
         let range = upload_range(&upload.key, upload.id);
         self.rows.delete(&Collection::uploads(upload.bucket), &range, None).await.map(drop)
     }
+}
+
+/// Returns the ETag of the object that consists of `parts`: the MD5 digest of their digests, and their number.
+fn multipart_etag(parts: &[CompletedPart]) -> String {
+    let mut hashers = Hashers::new(None);
+    parts.iter().for_each(|part| hashers.update(&hex::decode(&part.etag).unwrap_or_default()));
+    format!("{}-{}", hex::encode(hashers.finish().0), parts.len())
 }
 
 fn select_parts(mut stored: BTreeMap<u16, Part>, named: &[CompletedPart]) -> Result<Vec<Part>, StoreError> {

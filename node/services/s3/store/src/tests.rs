@@ -191,6 +191,7 @@ fn multipart_upload_checks_its_parts_and_can_be_completed_twice() {
         assert_eq!(f.complete(&upload, &[&wrong]).await, Err(StoreError::InvalidPart(1)));
         let object = f.complete(&upload, &[&parts[0], &last]).await.unwrap();
         assert_eq!(f.complete(&upload, &[&parts[0], &last]).await.as_ref(), Ok(&object));
+        assert_eq!(f.complete(&upload, &[&last]).await, Err(StoreError::NoSuchUpload), "other parts");
         assert_eq!(f.store.upload(BUCKET, &upload.key, upload.id).await, Err(StoreError::NoSuchUpload));
         f.collect(4).await;
         assert_eq!(f.segments().len(), 4, "only the unused part is deleted");

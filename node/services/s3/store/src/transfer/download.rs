@@ -83,9 +83,9 @@ impl Transfers {
             error => self.record_failure(store_failed(error)),
         })?;
         self.metrics.read_bytes.inc_by(sealed.len() as u64);
-        let wanted = (range.start - frames.start) as usize..(range.end - frames.start) as usize;
+        let requested = (range.start - frames.start) as usize..(range.end - frames.start) as usize;
         let opened = self.compute(bucket, move || cipher.open(frames, sealed.into())).await?;
-        Ok(Bytes::from(opened.ok_or_else(|| damaged("damaged"))?).slice(wanted))
+        Ok(Bytes::from(opened.ok_or_else(|| damaged("damaged"))?).slice(requested))
     }
 }
 

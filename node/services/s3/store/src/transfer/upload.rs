@@ -28,7 +28,7 @@ pub struct Written {
     pub(crate) bucket: BucketId,
     pub(crate) blob: Blob,
     pub(crate) data_key: DataKey,
-    /// The time on the monotonic clock after which the garbage collector may have judged the blob to be abandoned.
+    /// The time on the monotonic clock after which the garbage collector may treat the blob as abandoned.
     pub(crate) commit_by: Duration,
 }
 
