@@ -1,9 +1,9 @@
 #!/bin/sh
-# rclone 1.73.3 with the S3 provider `AWS` cannot upload a small file to an endpoint without TLS. It asks its SDK for a
-# checksum, which over plain HTTP needs a body that can be read twice, and fails before it sends the request. The
-# provider `Other` asks for none. Seen on 2027-01-09:
+# rclone 1.73.3 with the S3 provider `AWS` cannot upload a small file to an endpoint without TLS. Its SDK then has to hash
+# the body, which it cannot read twice, and fails before it sends the request. The provider `Other` works. Seen on
+# 2027-01-09:
 #
-#     AWS: unseekable stream is not supported without TLS and trailing checksum
+#     AWS: failed to compute payload hash: failed to seek body to start, request stream is not seekable
 #     Other: uploaded
 set -eu
 folder=$(mktemp -d)
@@ -35,5 +35,5 @@ for provider in "AWS", "Other":
     command += ["--s3-no-head", "--s3-access-key-id=a", "--s3-secret-access-key=b", f"--s3-provider={provider}"]
     command += [f"--s3-endpoint=http://127.0.0.1:{server.server_port}"]
     done = subprocess.run(command, env={"HOME": "."}, capture_output=True, text=True)
-    print(f"{provider}:", re.search("unseekable.*", done.stderr)[0] if done.returncode else "uploaded")
+    print(f"{provider}:", re.search("(?<=PutObject, ).*", done.stderr)[0] if done.returncode else "uploaded")
 PYTHON

@@ -180,17 +180,11 @@ def test_rules_of_deleted_queues_can_be_removed(bucket):
     assert bucket.configuration() == {}
 
 
-def test_other_operations_are_refused_with_their_method_and_path(bucket):
-    for call, arguments, method in [
-        (bucket.s3.put_object, {"Key": "a b//ü", "Body": bytes(1 << 20)}, "PUT"),
-        (bucket.s3.get_object, {"Key": "a"}, "GET"),
-        (bucket.s3.create_multipart_upload, {"Key": "a"}, "POST"),
-        (bucket.s3.delete_bucket, {}, "DELETE"),
-        (bucket.s3.get_bucket_versioning, {}, "GET"),
-    ]:
+def test_objects_of_an_outside_bucket_are_not_served(bucket):
+    upload = {"Key": "a", "Body": bytes(1 << 20)}
+    for call, arguments in [(bucket.s3.put_object, upload), (bucket.s3.delete_bucket, {})]:
         code, message = refused(call, Bucket=bucket.name, **arguments)
-        assert code == "NotImplemented" and f"not supported: {method} /{bucket.name}" in message
-    assert "not supported: GET /." in refused(bucket.s3.list_buckets)[1]
+        assert code == "NoSuchBucket" and "--buckets" in message
 
 
 def test_files_in_a_folder_cause_the_records_of_s3_except_those_that_were_there_first(bucket):

@@ -1,6 +1,10 @@
 //! Claims S3's requests, dispatches them, and adds a bucket's CORS headers to their replies.
 
-use crate::request::{Answer, Reply, Request, XML, add_headers};
+use crate::{
+    buckets, deletes, listings, multipart, reads,
+    request::{Answer, Reply, Request, XML, add_headers},
+    settings,
+};
 use http::{Method, header, request};
 use serde_json::{Value, json};
 use stator_aws::{ErrorResponse, rest};
@@ -94,28 +98,28 @@ async fn dispatch(request: Request<'_>) -> Answer<Reply> {
     use Operation::*;
     // The large futures are boxed, so that each request allocates only that of its own operation.
     match request.operation {
-        ListBuckets => request.list_buckets().await,
-        CreateBucket => Box::pin(request.create_bucket()).await,
-        DeleteBucket => Box::pin(request.delete_bucket()).await,
-        HeadBucket => request.head_bucket().await,
-        ListObjects | ListObjectsV2 | ListObjectVersions => Box::pin(request.list_objects()).await,
-        ListMultipartUploads => Box::pin(request.list_uploads()).await,
-        GetObject | HeadObject => Box::pin(request.get_object()).await,
+        ListBuckets => buckets::list_buckets(&request).await,
+        CreateBucket => Box::pin(buckets::create_bucket(&request)).await,
+        DeleteBucket => Box::pin(buckets::delete_bucket(&request)).await,
+        HeadBucket => buckets::head_bucket(&request).await,
+        ListObjects | ListObjectsV2 | ListObjectVersions => Box::pin(listings::list_objects(&request)).await,
+        ListMultipartUploads => Box::pin(listings::list_uploads(&request)).await,
+        GetObject | HeadObject => Box::pin(reads::get_object(&request)).await,
         PutObject => Box::pin(request.put_object()).await,
         PostObject => Box::pin(request.post_object()).await,
         CopyObject => Box::pin(request.copy_object()).await,
-        DeleteObject => Box::pin(request.delete_object()).await,
-        DeleteObjects => Box::pin(request.delete_objects()).await,
-        GetObjectTagging | GetObjectAcl | PutObjectAcl => Box::pin(request.object_setting()).await,
-        PutObjectTagging | DeleteObjectTagging => Box::pin(request.set_object_tags()).await,
-        CreateMultipartUpload => Box::pin(request.create_upload()).await,
-        UploadPart => Box::pin(request.upload_part()).await,
-        UploadPartCopy => Box::pin(request.copy_part()).await,
-        CompleteMultipartUpload => Box::pin(request.complete_upload()).await,
-        AbortMultipartUpload => Box::pin(request.abort_upload()).await,
-        ListParts => Box::pin(request.list_parts()).await,
-        _ if request.call.head.method == Method::GET => Box::pin(request.get_setting()).await,
-        _ => Box::pin(request.put_setting()).await,
+        DeleteObject => Box::pin(deletes::delete_object(&request)).await,
+        DeleteObjects => Box::pin(deletes::delete_objects(&request)).await,
+        GetObjectTagging | GetObjectAcl | PutObjectAcl => Box::pin(reads::object_setting(&request)).await,
+        PutObjectTagging | DeleteObjectTagging => Box::pin(reads::set_object_tags(&request)).await,
+        CreateMultipartUpload => Box::pin(multipart::create_upload(&request)).await,
+        UploadPart => Box::pin(multipart::upload_part(&request)).await,
+        UploadPartCopy => Box::pin(multipart::copy_part(&request)).await,
+        CompleteMultipartUpload => Box::pin(multipart::complete_upload(&request)).await,
+        AbortMultipartUpload => Box::pin(multipart::abort_upload(&request)).await,
+        ListParts => Box::pin(multipart::list_parts(&request)).await,
+        _ if request.call.head.method == Method::GET => Box::pin(settings::get_setting(&request)).await,
+        _ => Box::pin(settings::put_setting(&request)).await,
     }
 }
 

@@ -93,68 +93,66 @@ fn start(input: &Input, operation: Operation) -> Answer<String> {
     Ok(input.parameter(name).unwrap_or_default().to_owned())
 }
 
-impl Request<'_> {
-    pub async fn list_objects(&self) -> Answer<Reply> {
-        let (input, after) = (self.input, start(self.input, self.operation)?);
-        let (page, bucket) = (Page::new(input, &after, "max-keys")?, self.authorized_bucket().await?);
-        let listing = match page.options.limit {
-            0 => empty(),
-            _ => self.store(bucket.allowed).list(bucket.id, page.options).await?,
-        };
-        let (mut elements, next) = (vec![element("Name", &bucket.name)], listing.next.as_deref());
-        elements.extend(page.common_xml(&listing, "MaxKeys"));
-        let (mut root, mut entry, mut shared) = ("ListBucketResult", "Contents", self.owner_xml()?);
-        match self.operation {
-            Operation::ListObjectsV2 => {
-                elements.extend([
-                    element("KeyCount", listing.entries.len() + listing.common_prefixes.len()),
-                    page.optional_key("StartAfter", input.parameter("start-after")),
-                    optional("ContinuationToken", input.parameter("continuation-token")),
-                    optional("NextContinuationToken", next.map(|key| URL_SAFE_NO_PAD.encode(key))),
-                ]);
-                if !input.parameter("fetch-owner").is_some_and(|flag| flag.eq_ignore_ascii_case("true")) {
-                    shared.clear();
-                }
+pub(crate) async fn list_objects(request: &Request<'_>) -> Answer<Reply> {
+    let (input, after) = (request.input, start(request.input, request.operation)?);
+    let (page, bucket) = (Page::new(input, &after, "max-keys")?, request.authorized_bucket().await?);
+    let listing = match page.options.limit {
+        0 => empty(),
+        _ => request.store(bucket.allowed).list(bucket.id, page.options).await?,
+    };
+    let (mut elements, next) = (vec![element("Name", &bucket.name)], listing.next.as_deref());
+    elements.extend(page.common_xml(&listing, "MaxKeys"));
+    let (mut root, mut entry, mut shared) = ("ListBucketResult", "Contents", request.owner_xml()?);
+    match request.operation {
+        Operation::ListObjectsV2 => {
+            elements.extend([
+                element("KeyCount", listing.entries.len() + listing.common_prefixes.len()),
+                page.optional_key("StartAfter", input.parameter("start-after")),
+                optional("ContinuationToken", input.parameter("continuation-token")),
+                optional("NextContinuationToken", next.map(|key| URL_SAFE_NO_PAD.encode(key))),
+            ]);
+            if !input.parameter("fetch-owner").is_some_and(|flag| flag.eq_ignore_ascii_case("true")) {
+                shared.clear();
             }
-            Operation::ListObjectVersions => {
-                elements.extend([
-                    page.key("KeyMarker", &after),
-                    element("VersionIdMarker", input.parameter("version-id-marker").unwrap_or_default()),
-                    page.optional_key("NextKeyMarker", next),
-                    optional("NextVersionIdMarker", next.map(|_| "null")),
-                ]);
-                (root, entry) = ("ListVersionsResult", "Version");
-                shared.extend([element("VersionId", "null"), element("IsLatest", true)]);
-            }
-            _ => elements.extend([page.key("Marker", &after), page.optional_key("NextMarker", next)]),
         }
-        elements.extend(listing.entries.iter().map(|object| parent(entry, [page.object_xml(object) + &shared])));
-        Ok(document(root, elements))
+        Operation::ListObjectVersions => {
+            elements.extend([
+                page.key("KeyMarker", &after),
+                element("VersionIdMarker", input.parameter("version-id-marker").unwrap_or_default()),
+                page.optional_key("NextKeyMarker", next),
+                optional("NextVersionIdMarker", next.map(|_| "null")),
+            ]);
+            (root, entry) = ("ListVersionsResult", "Version");
+            shared.extend([element("VersionId", "null"), element("IsLatest", true)]);
+        }
+        _ => elements.extend([page.key("Marker", &after), page.optional_key("NextMarker", next)]),
     }
+    elements.extend(listing.entries.iter().map(|object| parent(entry, [page.object_xml(object) + &shared])));
+    Ok(document(root, elements))
+}
 
-    pub async fn list_uploads(&self) -> Answer<Reply> {
-        let text = |name| self.input.parameter(name).unwrap_or_default();
-        let (after, id_marker) = (text("key-marker"), text("upload-id-marker"));
-        let (page, bucket) = (Page::new(self.input, after, "max-uploads")?, self.authorized_bucket().await?);
-        let after_id = (!after.is_empty() && !id_marker.is_empty()).then(|| parse_upload_id(id_marker)).transpose()?;
-        let listing = match page.options.limit {
-            0 => empty(),
-            _ => self.store(bucket.allowed).list_uploads(bucket.id, page.options, after_id).await?,
-        };
-        let (owner, next) = (self.owner_xml()?, listing.next.as_deref());
-        let last = listing.entries.last().filter(|last| Some(last.key.as_str()) == next);
-        let mut elements = vec![
-            element("Bucket", &bucket.name),
-            page.key("KeyMarker", after),
-            element("UploadIdMarker", id_marker),
-            page.optional_key("NextKeyMarker", next),
-            optional("NextUploadIdMarker", last.map(|upload| format!("{:032x}", upload.id))),
-        ];
-        elements.extend(page.common_xml(&listing, "MaxUploads"));
-        elements.extend(listing.entries.iter().map(|upload| {
-            let initiated = time_element("Initiated", upload.created_ms);
-            parent("Upload", [page.key("Key", &upload.key), upload_xml(upload), owner.clone(), initiated])
-        }));
-        Ok(document("ListMultipartUploadsResult", elements))
-    }
+pub(crate) async fn list_uploads(request: &Request<'_>) -> Answer<Reply> {
+    let text = |name| request.input.parameter(name).unwrap_or_default();
+    let (after, id_marker) = (text("key-marker"), text("upload-id-marker"));
+    let (page, bucket) = (Page::new(request.input, after, "max-uploads")?, request.authorized_bucket().await?);
+    let after_id = (!after.is_empty() && !id_marker.is_empty()).then(|| parse_upload_id(id_marker)).transpose()?;
+    let listing = match page.options.limit {
+        0 => empty(),
+        _ => request.store(bucket.allowed).list_uploads(bucket.id, page.options, after_id).await?,
+    };
+    let (owner, next) = (request.owner_xml()?, listing.next.as_deref());
+    let last = listing.entries.last().filter(|last| Some(last.key.as_str()) == next);
+    let mut elements = vec![
+        element("Bucket", &bucket.name),
+        page.key("KeyMarker", after),
+        element("UploadIdMarker", id_marker),
+        page.optional_key("NextKeyMarker", next),
+        optional("NextUploadIdMarker", last.map(|upload| format!("{:032x}", upload.id))),
+    ];
+    elements.extend(page.common_xml(&listing, "MaxUploads"));
+    elements.extend(listing.entries.iter().map(|upload| {
+        let initiated = time_element("Initiated", upload.created_ms);
+        parent("Upload", [page.key("Key", &upload.key), upload_xml(upload), owner.clone(), initiated])
+    }));
+    Ok(document("ListMultipartUploadsResult", elements))
 }

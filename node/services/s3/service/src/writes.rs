@@ -3,16 +3,18 @@
 use crate::{
     authorization::request_tag_keys,
     checksums::{self, Expected},
+    listings::ESCAPED,
     request::{Answer, Reply, Request, S3Error, add_headers, document, parse_header, quoted, time_element},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream::BoxStream};
+use percent_encoding::utf8_percent_encode;
 use stator_aws::{rest, tags::Tags};
 use stator_gateway::{Allowed, Authorized, BodyStream, Keys, reply};
 use stator_s3_model::{
     documents,
     error::{invalid_argument, invalid_request, not_implemented},
-    request::{Operation, unquoted},
+    request::{Operation, is_virtual_hosted, unquoted},
     state::{Bucket, ObjectResource},
     xml::element,
 };
@@ -201,5 +203,17 @@ impl Request<'_> {
         };
         let address = call.peer.address.map(|address| address.to_canonical().to_string()).unwrap_or_default();
         Ok(Origin { operation, principal, address, request_id: call.id.as_str().to_owned() })
+    }
+
+    /// Returns the URL of the request's object, on the host and in the style of the request.
+    pub fn location(&self) -> String {
+        let (head, input) = (self.call.head, self.input);
+        let host = input.header("host").or_else(|| Some(head.uri.authority()?.as_str())).unwrap_or_default();
+        let scheme = if self.call.gateway.settings.clients_use_tls { "https" } else { "http" };
+        let bucket = match is_virtual_hosted(head, &self.s3.hosts) {
+            true => String::new(),
+            false => format!("/{}", input.bucket),
+        };
+        format!("{scheme}://{host}{bucket}/{}", utf8_percent_encode(&input.key, ESCAPED))
     }
 }
