@@ -24,6 +24,7 @@ SERVICES = [
     "application-autoscaling",
     "cloudfront",
     "cloudwatch",
+    "cognito-idp",
     "dax",
     "dynamodb",
     "dynamodbstreams",
@@ -126,6 +127,10 @@ def member_values(service, table, region):
             "ResourceId": f"table/{name}",
             "ScalableDimension": "dynamodb:table:ReadCapacityUnits",
             "ResourceARN": f"arn:aws:application-autoscaling:{region}:{ACCOUNT}:scalable-target/{1:016x}",
+        },
+        "cognito-idp": {
+            "UserPoolId": f"{region}_missing",
+            "ResourceArn": f"arn:aws:cognito-idp:{region}:{ACCOUNT}:userpool/{region}_missing",
         },
         "dynamodb": {
             "TableName": name,
@@ -264,7 +269,8 @@ def test_every_operation_is_denied_to_a_user_without_policies(user, table, messa
     denied, wrong = [], {}
     for operation in map(model.operation_model, model.operation_names):
         action = f"{service}:{operation.name}"
-        if action in OTHER_HOSTS:
+        # IAM does not govern the operations with which Cognito's users sign in and manage their own accounts.
+        if action in OTHER_HOSTS or (service == "cognito-idp" and operation.auth_type == "none"):
             continue
         parameters = minimal(operation.input_shape, values) if operation.input_shape else {}
         members = operation.input_shape.members if operation.input_shape else {}

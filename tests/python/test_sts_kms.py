@@ -133,8 +133,6 @@ def test_other_sts_actions_are_rejected_by_name(cluster):
         ("appsync", "list_graphql_apis", {}),
         ("ec2", "describe_vpcs", {}),
         ("cloudwatchomni", "list_access_grants", {}),  # Its only protocol is CBOR.
-        ("cognito-idp", "list_user_pools", {"MaxResults": 1}),
-        ("cognito-idp", "get_user", {"AccessToken": "unsigned"}),
         ("cognito-identity", "get_id", {"IdentityPoolId": "unsigned"}),
     ],
 )
@@ -170,7 +168,6 @@ def test_cloudformation_error_points_to_terraform_and_to_no_other_endpoint(one_n
     [
         ("ssm", "describe_parameters", {}),
         ("secretsmanager", "list_secrets", {}),
-        ("cognito-idp", "list_user_pools", {"MaxResults": 1}),
         ("cognito-identity", "list_identity_pools", {"MaxResults": 1}),
         ("kms", "list_keys", {}),
     ],

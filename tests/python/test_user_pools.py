@@ -17,7 +17,7 @@ from iam import unique
 from mailbox_server import Mailbox
 from refusals import refused
 from user_pools import PASSWORD, N, Pool, claims, listed
-from web import Function
+from web import Function, connect
 
 DENIED, INVALID, MISMATCH = "NotAuthorizedException", "InvalidParameterException", "CodeMismatchException"
 NEW_PASSWORD = "Battery-staple-2"
@@ -131,12 +131,15 @@ def test_get_user_refuses_an_id_token_and_changed_claims(pool):
 
 def test_srp_signs_in_once_for_a_challenge_and_only_with_the_password(pool):
     app, name = pool.app, pool.user()
-    with refused(DENIED, "Incorrect"):
-        app.respond("PASSWORD_VERIFIER", app.srp_responses(name, "wrong"))
+    responses = app.srp_responses(name, "wrong")
+    for message in ("Incorrect", "Invalid session"):
+        with refused(DENIED, message):
+            app.respond("PASSWORD_VERIFIER", responses)
     responses = app.srp_responses(name)
     with refused(DENIED, "Invalid session"):
         pool.client().respond("PASSWORD_VERIFIER", responses)
-    assert claims(app.respond("PASSWORD_VERIFIER", responses)["AuthenticationResult"]["AccessToken"])["username"] == name
+    tokens = app.respond("PASSWORD_VERIFIER", responses)["AuthenticationResult"]
+    assert claims(tokens["AccessToken"])["username"] == name
     with refused(DENIED, "Invalid session"):
         app.respond("PASSWORD_VERIFIER", responses)
     for public in (0, N, 2 * N):
@@ -330,7 +333,8 @@ def test_client_needs_its_secret_hash_and_an_allowed_flow(pool):
     request = {"AuthFlow": "ADMIN_USER_PASSWORD_AUTH", "AuthParameters": {"USERNAME": name, "PASSWORD": PASSWORD}}
     with refused(INVALID):
         pool.app.call("initiate_auth", **request)
-    assert pool.admin("admin_initiate_auth", ClientId=pool.app.id, **request)["AuthenticationResult"]["ExpiresIn"] == 3600
+    tokens = pool.admin("admin_initiate_auth", ClientId=pool.app.id, **request)["AuthenticationResult"]
+    assert tokens["ExpiresIn"] == 3600
 
 
 @pytest.mark.slow
@@ -345,6 +349,9 @@ def test_prevent_user_existence_errors_answers_as_for_an_existing_user(by_email)
         assert app.call(operation, Username=name)["CodeDeliveryDetails"]["Destination"] == "u***@e***"
     with refused(MISMATCH):
         app.call("confirm_forgot_password", Username=name, ConfirmationCode="1", Password=PASSWORD)
+    for one in (name, by_email.user(address())):
+        with refused(MISMATCH):
+            app.call("confirm_sign_up", Username=one, ConfirmationCode="1")
 
 
 def test_groups_are_in_tokens_and_a_recreated_group_has_no_members(pool):
@@ -394,6 +401,8 @@ def test_signed_operations_need_a_signature_and_a_policy_for_the_pool(node, pool
     with refused("MissingAuthenticationTokenException"):
         unsigned.list_users(UserPoolId=pool.id)
     pool.api.tag_resource(ResourceArn=pool.arn, Tags={"team": "a"})
+    tagged = connect("resourcegroupstaggingapi", node).get_resources(ResourceTypeFilters=["cognito-idp:userpool"])
+    assert [one["ResourceARN"] for one in tagged["ResourceTagMappingList"]] == [pool.arn]
     allowed = iam.allow("cognito-idp:*", StringEquals={"aws:ResourceTag/team": "a"})
     api = iam.create_user(node, allowed).client("cognito-idp")
     api.list_users(UserPoolId=pool.id)
@@ -477,8 +486,8 @@ def test_races_on_three_nodes_have_one_winner_and_an_outage_signs_nobody_out(tmp
         assert race(lambda n: apps[n].call("confirm_sign_up", **confirm)) == ["", *5 * [DENIED]]
         responses = apps[0].srp_responses(email)
         assert race(lambda n: apps[n].respond("PASSWORD_VERIFIER", responses)) == ["", *5 * [DENIED]]
-        sessions, wanted = [app.sign_in(pool.user(address())) for app in apps], listed({"email": address()})
-        changes = [{"AccessToken": tokens["AccessToken"], "UserAttributes": wanted} for tokens in sessions]
+        sessions, shared = [app.sign_in(pool.user(address())) for app in apps], listed({"email": address()})
+        changes = [{"AccessToken": tokens["AccessToken"], "UserAttributes": shared} for tokens in sessions]
         assert race(lambda n: apps[n].api.update_user_attributes(**changes[n])) == ["", *5 * ["AliasExistsException"]]
         assert len(pool.admin("list_users")["Users"]) == 11
         for stopped in nodes.nodes[1:]:
@@ -491,3 +500,45 @@ def test_races_on_three_nodes_have_one_winner_and_an_outage_signs_nobody_out(tmp
         clusters.wait_until(lambda: race(lambda _: apps[0].refresh(sessions[0]), 1) == [""])
     finally:
         nodes.kill()
+
+
+@pytest.mark.slow
+def test_deleting_users_and_pools_deletes_their_items(tmp_path):
+    nodes = clusters.start(clusters.started_nodes(tmp_path, 1))
+
+    def wait_for_items(users, sessions):
+        def counts():
+            return {one["table"]: one["items"] for one in nodes.nodes[0].status()["partitions"]}
+
+        tables = {"stator:users": users, "stator:user-sessions": sessions}
+        clusters.wait_until(lambda: counts().items() >= tables.items())
+
+    try:
+        pool, names = Pool(nodes, UsernameAttributes=["email"]), [address() for _ in range(12)]
+        for name in names:
+            pool.app.sign_in(pool.user(name))
+        pool.admin("admin_delete_user", Username=names[0])
+        # Each user also has the claim of an alias.
+        wait_for_items(users=22, sessions=12)
+        pool.admin("delete_user_pool")
+        wait_for_items(users=0, sessions=0)
+    finally:
+        nodes.kill()
+
+
+@pytest.mark.slow
+def test_anonymous_requests_cannot_block_a_reset_or_flood_an_address(pool, mailbox):
+    app, email, victim = pool.client(PreventUserExistenceErrors="ENABLED"), address(), address()
+    reset = {"Username": pool.user(email=email, email_verified="true"), "Password": NEW_PASSWORD}
+    for _ in range(6):
+        with refused(MISMATCH):
+            app.call("confirm_forgot_password", ConfirmationCode="1", **reset)
+    for _ in range(10):
+        app.call("forgot_password", Username=email)
+        app.sign_up(unique("user"), email=victim)
+    pool.admin("admin_reset_user_password", Username=email)
+    app.call("confirm_forgot_password", ConfirmationCode=mailbox.code(email), **reset)
+    with refused("LimitExceededException"):
+        app.sign_up(unique("user"), email=victim)
+    with refused(INVALID, "4 KiB"):
+        app.sign_up(unique("user"), nickname="a" * 2048, locale="a" * 2048)

@@ -101,6 +101,7 @@ pub struct Code {
     pub digest: Secret<[u8; 32]>,
     /// The address that got the code.
     pub email: String,
+    pub wrong_guesses: u32,
     pub expires_ms: u64,
 }
 

@@ -6,14 +6,14 @@ use crate::{
         generated::{CodeDeliveryDetailsType, errors},
     },
     operations::Context,
-    secrets,
+    secrets, store,
 };
 use stator_aws::ErrorResponse;
 use stator_catalog::Secret;
 use stator_cognito_model::users::{Code, EMAIL, Purpose, User};
 use stator_mail::{Mail, MailError};
 
-// For each user and hour.
+// For each user and hour. The first is also the limit of an unverified address, and the second that of one code.
 const CODES_SENT_MAX: u32 = 10;
 const WRONG_CODES_MAX: u32 = 5;
 const HOUR_MS: u64 = 3_600_000;
@@ -47,6 +47,19 @@ fn digest(cx: &Context<'_>, user: &User, code: &str) -> [u8; 32] {
     secrets::digest(&cx.pool, "code", [&user.sub, code].concat().as_bytes())
 }
 
+/// Counts a code for an address that anybody can name, before the code is stored. Otherwise new users would give
+/// unlimited mails and guesses.
+pub(crate) async fn count_recipient(cx: &Context<'_>, email: Option<&str>) -> Answer<()> {
+    let Some(email) = email else { return Ok(()) };
+    let key = hex::encode(secrets::digest(&cx.pool, "recipient", email.to_lowercase().as_bytes()));
+    if store::count(cx, &key, CODES_SENT_MAX).await? { Ok(()) } else { Err(limit_exceeded()) }
+}
+
+/// Resets a user's limits for an administrator's request, because anybody can use them up.
+pub(crate) fn reset_limits(user: &mut User) {
+    (user.codes_sent, user.wrong_codes) = Default::default();
+}
+
 /// Gives the user a code, which replaces an earlier one for this purpose.
 pub(crate) fn add(cx: &Context<'_>, user: &mut User, purpose: Purpose, email: String) -> Answer<NewCode> {
     check_can_send(cx)?;
@@ -56,7 +69,7 @@ pub(crate) fn add(cx: &Context<'_>, user: &mut User, purpose: Purpose, email: St
     user.codes_sent.add(cx.now_ms());
     let code = secrets::random_text(&*cx.cognito.environment.random, "0123456789", 6);
     let expires_ms = cx.now_ms() + if purpose == Purpose::ResetPassword { HOUR_MS } else { 24 * HOUR_MS };
-    let stored = Code { digest: Secret(digest(cx, user, &code)), email: email.clone(), expires_ms };
+    let stored = Code { digest: Secret(digest(cx, user, &code)), email: email.clone(), wrong_guesses: 0, expires_ms };
     user.codes.insert(purpose, stored);
     Ok(NewCode { code, email })
 }
@@ -74,8 +87,11 @@ pub(crate) fn redeem(cx: &Context<'_>, user: &mut User, purpose: Purpose, given:
             code.map(|code| Some(code.email)).ok_or_else(expired)
         }
         None if !cx.hides_user_existence() => Err(expired()),
-        _ => {
+        None => Ok(None),
+        Some(_) => {
             user.wrong_codes.add(cx.now_ms());
+            user.codes.entry(purpose).and_modify(|code| code.wrong_guesses += 1);
+            user.codes.retain(|_, code| code.wrong_guesses < WRONG_CODES_MAX);
             Ok(None)
         }
     }

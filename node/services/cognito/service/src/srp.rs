@@ -1,5 +1,5 @@
-//! The server's side of Cognito's variant of SRP-6a, with constant-time arithmetic. The crate `srp` implements RFC 5054,
-//! whose padding and proofs differ. All numbers are big-endian bytes.
+//! The server's side of Cognito's variant of SRP-6a, with constant-time arithmetic. The crate `srp` implements
+//! RFC 5054, whose padding and proofs differ. All numbers are big-endian bytes.
 //!
 //! Source: the formulas in `docs/design/user-pools.md`, which AWS's clients compute.
 

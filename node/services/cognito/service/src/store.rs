@@ -6,12 +6,16 @@ use crate::{
     operations::Context,
     unavailable,
 };
+use serde::{Deserialize, Serialize};
 use stator_aws::ErrorResponse;
 use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Deadline, system_tables::text};
 use stator_cognito_model::{
-    state::USERS,
-    users::{Claim, EMAIL_VERIFIED, RECORD, USER_PREFIX, User, VERSION, alias_key, record_of, record_value, user_key},
+    state::{SESSIONS, USERS},
+    users::{
+        Claim, EMAIL_VERIFIED, HourlyCount, RECORD, USER_PREFIX, User, VERSION, alias_key, record_of, record_value,
+        user_key,
+    },
 };
 use stator_expression::{Comparator, Condition, Operand, Path, RangeCondition, Test};
 use stator_format::Record;
@@ -49,7 +53,7 @@ impl<T: Record> Row<T> {
         Ok(Row { table, key, version, record })
     }
 
-    pub fn exists(&self) -> bool {
+    fn exists(&self) -> bool {
         self.version.is_some()
     }
 
@@ -94,6 +98,28 @@ pub(crate) async fn pause(cx: &Context<'_>, deadline: Deadline) -> Answer<()> {
     }
     environment.sleep(Duration::from_millis(environment.random.next_u64() % RETRY_DELAY_MS_MAX)).await;
     Ok(())
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(HourlyCount);
+
+stator_format::first_version!(1, Counter => "counter of a user pool");
+
+/// Counts an event. Returns `false` instead if the counter with this name has reached `max` in its hour.
+pub(crate) async fn count(cx: &Context<'_>, name: &str, max: u32) -> Answer<bool> {
+    let deadline = cx.cognito.deadline();
+    loop {
+        let (mut row, now_ms) = (Row::<Counter>::read(cx, SESSIONS, format!("n/{name}")).await?, cx.now_ms());
+        let Counter(count) = row.record.get_or_insert_default();
+        if count.get(now_ms) >= max {
+            return Ok(false);
+        }
+        count.add(now_ms);
+        if row.write(cx, Some(now_ms + 3_600_000)).await? {
+            return Ok(true);
+        }
+        pause(cx, deadline).await?;
+    }
 }
 
 async fn read_user(cx: &Context<'_>, username: &str) -> Answer<Row<User>> {

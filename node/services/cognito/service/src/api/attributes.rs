@@ -7,8 +7,9 @@ use stator_cognito_model::{
 };
 
 /// The standard attributes of OpenID Connect.
-const STANDARD: &str = "sub name given_name family_name middle_name nickname preferred_username profile picture website \
-    email email_verified gender birthdate zoneinfo locale phone_number phone_number_verified address updated_at";
+const STANDARD: &str = "sub name given_name family_name middle_name nickname preferred_username profile picture \
+    website email email_verified gender birthdate zoneinfo locale phone_number phone_number_verified address \
+    updated_at";
 const PHONE: &str = "phone_number";
 const PHONE_VERIFIED: &str = "phone_number_verified";
 const VALUE_CHARACTERS_MAX: i64 = 2_048;

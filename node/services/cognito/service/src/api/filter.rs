@@ -53,7 +53,7 @@ impl Filter {
     }
 
     pub(crate) fn matches(&self, names: SignInNames, user: &User) -> bool {
-        let (actual, wanted) = match self.name.as_str() {
+        let (actual, expected) = match self.name.as_str() {
             "username" => (user.username.clone(), names.normalize(&self.value)),
             "sub" => (user.sub.clone(), self.value.clone()),
             "status" => (if user.is_disabled { "disabled" } else { "enabled" }.to_owned(), self.value.to_lowercase()),
@@ -63,7 +63,7 @@ impl Filter {
                 None => return false,
             },
         };
-        if self.is_prefix { actual.starts_with(&wanted) } else { actual == wanted }
+        if self.is_prefix { actual.starts_with(&expected) } else { actual == expected }
     }
 }
 

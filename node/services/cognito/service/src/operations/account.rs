@@ -37,7 +37,15 @@ pub(super) async fn change_attributes(
     given: Attributes,
     writer: Writer<'_>,
 ) -> Answer<Option<CodeDeliveryDetailsType>> {
+    let is_admin = matches!(writer, Writer::Admin);
+    if !is_admin && cx.pool.settings.verifies_email {
+        let new = attributes::set(&cx.pool, &mut user.clone(), &given, writer, false)?;
+        codes::count_recipient(cx, new.as_deref()).await?;
+    }
     let change = |user: &mut User| {
+        if is_admin {
+            codes::reset_limits(user);
+        }
         let unverified = attributes::set(&cx.pool, user, &given, writer, false)?;
         user.modified_ms = cx.now_ms();
         let purpose = if user.status == Status::Unconfirmed { Purpose::ConfirmSignUp } else { Purpose::VerifyEmail };
@@ -74,15 +82,19 @@ fn check_is_email(attribute_name: &str) -> Answer<()> {
     require(attribute_name == EMAIL, "Only the attribute email can be verified.")
 }
 
+fn email_to_verify(user: &User) -> Option<&str> {
+    user.codes.get(&Purpose::VerifyEmail).map(|code| code.email.as_str()).or(user.email())
+}
+
 pub(crate) async fn send_code(
     request: Request<'_>,
     input: GetUserAttributeVerificationCodeRequest,
 ) -> Answer<GetUserAttributeVerificationCodeResponse> {
     let (cx, _, user) = &authenticate(request, &input.access_token).await?;
     check_is_email(&input.attribute_name)?;
+    codes::count_recipient(cx, email_to_verify(user)).await?;
     let add = |user: &mut User| {
-        let pending = user.codes.get(&Purpose::VerifyEmail).map(|code| code.email.as_str());
-        let email = pending.or(user.email()).ok_or_else(|| invalid("The user has no email address."))?.to_owned();
+        let email = email_to_verify(user).ok_or_else(|| invalid("The user has no email address."))?.to_owned();
         codes::add(cx, user, Purpose::VerifyEmail, email)
     };
     let details = store::update(cx, user, add).await?.1.send(cx).await?;

@@ -107,6 +107,7 @@ pub(crate) async fn reset_password(cx: Context<'_>, input: AdminResetUserPasswor
     let reset = |user: &mut User| {
         let email = recovery::recovery_email(user)?;
         (user.status, user.sign_outs) = (Status::ResetRequired, user.sign_outs + 1);
+        codes::reset_limits(user);
         codes::add(&cx, user, Purpose::ResetPassword, email)
     };
     let user = cx.user(&input.username).await?;

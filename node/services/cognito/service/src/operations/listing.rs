@@ -81,9 +81,9 @@ pub(crate) async fn users(cx: Context<'_>, input: ListUsersRequest) -> Answer<Li
             scan(&cx, (input.pagination_token, input.limit), &prefix, matches).await?
         }
     };
-    if let Some(wanted) = input.attributes_to_get {
+    if let Some(expected) = input.attributes_to_get {
         let lists = users.iter_mut().filter_map(|user: &mut UserType| user.attributes.as_mut());
-        lists.for_each(|list| list.retain(|attribute| wanted.contains(&attribute.name)));
+        lists.for_each(|list| list.retain(|attribute| expected.contains(&attribute.name)));
     }
     Ok(ListUsersResponse { users: Some(users), pagination_token })
 }

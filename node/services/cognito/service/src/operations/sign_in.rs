@@ -267,17 +267,13 @@ impl<'a> SignIn<'a> {
         let derive = move || srp::session_key(&verifier, &private, &client, &server);
         let key = cx.cognito.threads.run(&cx.pool.id, derive).await?;
         let expected = secrets::hmac(&key, &[&srp::identity(&cx.pool.id, &username), &block, timestamp.as_bytes()]);
-        let (user, is_correct) = (user.ok_or_else(passwords::incorrect)?, secrets::is_equal(expected, given));
-        // A replayed response must not reset the user's failures, so it is refused first.
         let id = hex::encode(secrets::digest(&cx.pool, "used challenge", &private));
-        let mut used = Row::<Challenge>::read(cx, SESSIONS, format!("c/{id}")).await?;
-        if used.exists() {
-            return Err(invalid_session());
-        }
-        let user = passwords::record_attempt(cx, &user, is_correct).await?;
+        let mut used = Row::<Challenge>::absent(SESSIONS, format!("c/{id}"));
         if !used.write(cx, Some(expires_ms + USED_CHALLENGE_MS)).await? {
             return Err(invalid_session());
         }
+        let (user, is_correct) = (user.ok_or_else(passwords::incorrect)?, secrets::is_equal(expected, given));
+        let user = passwords::record_attempt(cx, &user, is_correct).await?;
         self.continue_after_password(&user).await
     }
 

@@ -15,6 +15,21 @@ use serde_json::{Value, json};
 use stator_cognito_model::users::{Attributes, EMAIL, EMAIL_VERIFIED, PREFERRED_USERNAME, Purpose, Status, User};
 use stator_item::Uuid;
 
+// Anybody can sign up, and users do not expire, so these bound how fast a pool can fill the disk.
+const SIGN_UP_BYTES_MAX: usize = 4 << 10;
+const HOURLY_SIGN_UPS_MAX: u32 = 10_000;
+/// The hourly limit is divided among counters, so that concurrent sign-ups seldom conflict.
+const SIGN_UP_COUNTERS: u8 = 8;
+
+async fn count_sign_up(cx: &Context<'_>) -> Answer<()> {
+    let [random] = cx.cognito.random::<1>();
+    let name = format!("sign-ups/{}", random % SIGN_UP_COUNTERS);
+    if store::count(cx, &name, HOURLY_SIGN_UPS_MAX / u32::from(SIGN_UP_COUNTERS)).await? {
+        return Ok(());
+    }
+    Err(errors::LIMIT_EXCEEDED.response("The user pool has had too many sign-ups in this hour: try again later."))
+}
+
 /// Returns an unconfirmed user without a password, who is not stored yet.
 pub(super) fn new_user(cx: &Context<'_>, name: &str, mut given: Attributes, writer: Writer<'_>) -> Answer<User> {
     let (names, now_ms) = (cx.pool.names, cx.now_ms());
@@ -65,6 +80,8 @@ pub(crate) async fn sign_up(request: Request<'_>, input: SignUpRequest) -> Answe
         return Err(not_authorized("SignUp is not permitted for this user pool"));
     }
     let given = given_attributes(input.user_attributes.unwrap_or_default());
+    let bytes: usize = given.iter().map(|(name, value)| name.len() + value.len()).sum();
+    require(bytes <= SIGN_UP_BYTES_MAX, "SignUp takes at most 4 KiB of attributes: set the others after signing in.")?;
     let has_alias = cx.pool.names.preferred_username_is_alias && given.contains_key(PREFERRED_USERNAME);
     require(!has_alias, "An unconfirmed user cannot have a preferred_username, because it is an alias.")?;
     let mut user = new_user(cx, &input.username, given, Writer::User(client))?;
@@ -82,6 +99,8 @@ pub(crate) async fn sign_up(request: Request<'_>, input: SignUpRequest) -> Answe
         user.status = Status::Confirmed;
     }
     let email = user.email().filter(|_| cx.pool.settings.verifies_email && !user_confirmed).map(str::to_owned);
+    codes::count_recipient(cx, email.as_deref()).await?;
+    count_sign_up(cx).await?;
     let code = email.map(|email| codes::add(cx, &mut user, Purpose::ConfirmSignUp, email)).transpose()?;
     store::create(cx, &user).await?;
     if user_confirmed {
@@ -91,11 +110,17 @@ pub(crate) async fn sign_up(request: Request<'_>, input: SignUpRequest) -> Answe
     Ok(SignUpResponse { code_delivery_details, user_confirmed, user_sub: user.sub, session: None })
 }
 
+/// Finds a user. If the client hides whether users exist, one who cannot be confirmed is `None` like a missing one.
+async fn find_to_confirm(cx: &Context<'_>, name: &str) -> Answer<Option<User>> {
+    let is_hidden = |user: &User| cx.hides_user_existence() && (user.is_disabled || user.status != Status::Unconfirmed);
+    Ok(cx.report_missing(store::find(cx, name).await?)?.filter(|user| !is_hidden(user)))
+}
+
 pub(crate) async fn confirm(request: Request<'_>, input: ConfirmSignUpRequest) -> Answer<()> {
     let (cx, client) = request.with_client(&input.client_id, input.client_metadata).await?;
     let cx = &Context { forces_alias: input.force_alias_creation == Some(true), ..cx };
     check_secret_hash(&client, &input.username, input.secret_hash.as_ref())?;
-    let user = cx.report_missing(store::find(cx, &input.username).await?)?.ok_or_else(codes::mismatch)?;
+    let user = find_to_confirm(cx, &input.username).await?.ok_or_else(codes::mismatch)?;
     let confirm = |user: &mut User| {
         check_enabled(user)?;
         check_unconfirmed(user)?;
@@ -124,10 +149,11 @@ pub(crate) async fn resend_code(
         let email = user.email().ok_or_else(|| invalid("The user has no email address."))?.to_owned();
         codes::add(cx, user, Purpose::ConfirmSignUp, email)
     };
-    let user = cx.report_missing(store::find(cx, &input.username).await?)?;
-    let is_hidden = |user: &User| cx.hides_user_existence() && (user.is_disabled || user.status != Status::Unconfirmed);
-    let details = match user.filter(|user| !is_hidden(user)) {
-        Some(user) => store::update(cx, &user, add).await?.1.send(cx).await?,
+    let details = match find_to_confirm(cx, &input.username).await? {
+        Some(user) => {
+            codes::count_recipient(cx, user.email()).await?;
+            store::update(cx, &user, add).await?.1.send(cx).await?
+        }
         None => codes::simulated_delivery(cx, &input.username),
     };
     Ok(ResendConfirmationCodeResponse { code_delivery_details: Some(details) })
