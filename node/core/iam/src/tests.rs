@@ -315,7 +315,7 @@ fn key_that_predates_iam_may_pass_only_adopted_roles() {
 
 #[test]
 fn every_aws_managed_policy_parses() {
-    assert_eq!(managed::all().count(), 49);
+    assert_eq!(managed::all().count(), 51);
     for policy in managed::all().filter_map(Entity::as_policy) {
         let parsed = Policy::parse(policy.versions[&1].document.text(), Kind::Identity);
         assert_eq!(parsed.and_then(|parsed| parsed.validate()), Ok(()), "{}", policy.meta.name);
