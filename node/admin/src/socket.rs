@@ -103,8 +103,14 @@ impl Socket {
         let (node, audit) = (administration.node.clone(), administration.audit.clone());
         let backups = BackupsServer::new(backups(administration.clone()));
         let (archive, data) = (administration.archive.clone(), administration.data.clone());
-        let cluster =
-            ClusterBackupsServer::new(ClusterBackups { node: node.clone(), archive, data, stopping: stopping.clone() });
+        let objects = administration.objects.clone();
+        let cluster = ClusterBackupsServer::new(ClusterBackups {
+            node: node.clone(),
+            archive,
+            objects,
+            data,
+            stopping: stopping.clone(),
+        });
         let anti_entropy = AntiEntropyServer::new(AntiEntropy(node.clone()));
         let rotation = KeyRotationServer::new(KeyRotationService(administration.encryption.clone()));
         let usage = UsageServer::from_arc(administration.usage.clone());
