@@ -100,11 +100,11 @@ def sha256(data):
     return hashlib.sha256(data).hexdigest()
 
 
-def send_head(url, headers):
-    """Sends only the head of a PUT, and returns the socket."""
+def send_head(url, headers, method="PUT"):
+    """Sends only the head of a request, and returns the socket."""
     url = urlsplit(url)
     connection = socket.create_connection((url.hostname, url.port), timeout=60)
-    lines = [f"PUT {url.path}?{url.query} HTTP/1.1", f"Host: {url.netloc}", *map(": ".join, headers.items())]
+    lines = [f"{method} {url.path}?{url.query} HTTP/1.1", f"Host: {url.netloc}", *map(": ".join, headers.items())]
     connection.sendall("\r\n".join([*lines, "", ""]).encode())
     return connection
 
@@ -321,10 +321,28 @@ def test_large_object_is_streamed_both_ways_over_http2(s3, tmp_path):
 
 
 @pytest.mark.slow
+def test_unread_download_holds_no_reply_memory_of_tables(server, s3):
+    s3.put_object(Bucket=BUCKET, Key="unread", Body=bytes(16 << 20))
+    with requests.get(presign(s3, "get_object", "unread"), stream=True) as unread:
+        assert unread.raw.read(1) == b"\0"
+        assert server.metric("stator_gateway_reply_bytes") == 0
+
+
+@pytest.mark.slow
+def test_stalled_forms_without_a_signature_leave_slots_for_presigned_urls(server, s3):
+    s3.put_object(Bucket=BUCKET, Key="despite", Body=b"data")
+    headers = {"Content-Type": "multipart/form-data; boundary=b", "Content-Length": "99", "Expect": "100-continue"}
+    stalled = []
+    while not stalled or stalled[-1].readline().startswith(b"HTTP/1.1 100"):
+        stalled.append(send_head(f"{server.nodes[0].endpoint}/missing", headers, "POST").makefile("rb"))
+    assert requests.get(presign(s3, "get_object", "despite")).content == b"data"
+
+
+@pytest.mark.slow
 def test_stalled_uploads_of_one_address_leave_slots_for_key_holders_and_time_out(s3):
     url, headers = presign(s3, "put_object", "stalled"), {"Expect": "100-continue", "Content-Length": "9"}
     stalled = []
-    while len(stalled) <= 256:
+    while len(stalled) <= 64:
         stalled.append(send_head(url, headers).makefile("rb"))
         if not (status := stalled[-1].readline()).startswith(b"HTTP/1.1 100"):
             break

@@ -88,7 +88,7 @@ fn evaluate_anonymous(
     let context = WithTags { context, resource, catalog: &catalog, is_iam_resource: false };
     let request = call.policy_request(&caller, action, &arn, &owner, &context);
     let decision = decide(&request, &Permissions::default(), resource.policy(&catalog).map(ResourcePolicy::parsed));
-    // The usual message would tell a stranger whether the resource has a policy.
+    // The usual message would reveal whether the resource has a policy.
     Ok(decision.is_err().then(|| Denied { arn, message: "Access Denied".to_owned() }))
 }
 

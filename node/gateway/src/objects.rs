@@ -29,7 +29,7 @@ use stator_aws::{
     Error,
     sigv4::s3::{self, FormSignature, PayloadDecoder, PayloadError},
 };
-use stator_environment::{FairPool, Holder};
+use stator_environment::{FairPool, Holder, Share};
 use stator_item::Uuid;
 use std::{
     fmt::Display,
@@ -37,30 +37,41 @@ use std::{
     sync::{Arc, OnceLock, atomic::Ordering},
 };
 
-/// Maximum number of uploads and downloads in progress, in each of the two pools of [`Transfers`].
+/// Maximum number of uploads and downloads in progress, in each pool of [`Transfers`].
 const TRANSFERS_MAX: usize = 512;
+/// The slots that the networks of a pool share, after which each gets only one. A bucket has more buffers than this,
+/// so that the holders of one URL leave some for the holders of keys.
+const SHARED_BY_NETWORKS: usize = 128;
 
 /// The slots for uploads and downloads. They can last for hours, so they use none of the permits of other requests.
 pub(crate) struct Transfers {
     /// For the holders of secret keys, by access key.
     authenticated: FairPool,
-    /// For all others, by network.
-    public: FairPool,
+    /// For presigned URLs and verified forms, by network.
+    presigned: FairPool,
+    /// For requests whose head has no signature, by network.
+    unsigned: FairPool,
 }
 
 impl Default for Transfers {
     fn default() -> Transfers {
-        Transfers { authenticated: FairPool::new(TRANSFERS_MAX), public: FairPool::new(TRANSFERS_MAX) }
+        let by_network = || FairPool::with_limit(SHARED_BY_NETWORKS, TRANSFERS_MAX);
+        Transfers { authenticated: FairPool::new(TRANSFERS_MAX), presigned: by_network(), unsigned: by_network() }
     }
 }
 
-fn transfer_permit(gateway: &Gateway, (sender, has_key): (&Sender, bool), peer: Peer) -> Result<Permit, Error> {
-    let Transfers { authenticated, public } = &gateway.shares.transfers;
-    let share = match has_key {
-        true => authenticated.try_take(Holder::of(&sender.caller().map(|caller| &caller.access_key)), 1),
-        false => public.try_take(Holder::of(&network(peer.address)), 1),
+fn transfer_share(gateway: &Gateway, (sender, has_key): (&Sender, bool), peer: Peer) -> Result<Share, Error> {
+    let Transfers { authenticated, presigned, unsigned } = &gateway.shares.transfers;
+    let (pool, holder) = match sender {
+        _ if has_key => (authenticated, Holder::of(&sender.caller().map(|caller| &caller.access_key))),
+        Sender::Unsigned => (unsigned, Holder::of(&network(peer.address))),
+        Sender::Anyone | Sender::Signed(_) => (presigned, Holder::of(&network(peer.address))),
     };
-    Ok(Permit::of_share(share.ok_or_else(|| shed(&gateway.metrics))?, &gateway.metrics.requests_in_flight))
+    pool.try_take(holder, 1).ok_or_else(|| shed(&gateway.metrics))
+}
+
+fn transfer_permit(gateway: &Gateway, sender: (&Sender, bool), peer: Peer) -> Result<Permit, Error> {
+    Ok(Permit::of_share(transfer_share(gateway, sender, peer)?, &gateway.metrics.requests_in_flight))
 }
 
 /// The state that only these requests have.
@@ -69,7 +80,8 @@ pub(crate) struct ObjectRequest {
     has_key: bool,
     /// The body of a streamed request, until the handler takes it.
     stream: Mutex<Option<BodyStream>>,
-    pub form_signer: OnceLock<Sender>,
+    /// The signer of a verified form, with its slot among the presigned transfers.
+    pub form_signer: OnceLock<(Sender, Share)>,
 }
 
 /// Serves one request. `connection` is `None` if it did not arrive on a listener.
@@ -186,7 +198,9 @@ pub fn authenticate_form(call: &Call<'_>, signature: &FormSignature<'_>) -> Resu
     match (&admitted.sender, &admitted.object) {
         (Sender::Anyone, _) => Ok(()),
         (Sender::Unsigned, Some(object)) => {
-            object.form_signer.set(call.gateway.authenticator.verify_form(signature)?).map_err(|_| Error::internal())
+            let signer = call.gateway.authenticator.verify_form(signature)?;
+            let share = transfer_share(call.gateway, (&signer, false), call.peer)?;
+            object.form_signer.set((signer, share)).map_err(|_| Error::internal())
         }
         _ => Err(Error::validation("Only one auth mechanism allowed: sign either the request or the form's policy.")),
     }
@@ -194,6 +208,8 @@ pub fn authenticate_form(call: &Call<'_>, signature: &FormSignature<'_>) -> Resu
 
 /// Returns a response body of `length` bytes, which a new task pulls from `chunks` as fast as the client reads. If
 /// `chunks` fails or ends early, the client sees a body that is shorter than its `Content-Length`.
+///
+/// `chunks` must bound its own memory. It does not count as reply memory, or slow downloads would throttle tables.
 ///
 /// # Errors
 /// `Throttled` if the caller has too many uploads and downloads in progress.
@@ -215,7 +231,7 @@ pub fn sized_reply<E: Display + Send>(
         while let Some(chunk) = chunks.next().await {
             let warn = |error: E| tracing::warn!(request = id.as_str(), %error, "a download ended early");
             let Ok(chunk) = chunk.map_err(warn) else { return };
-            if sender.send(chunk).await.is_err() {
+            if sender.send_unreserved(chunk).await.is_err() {
                 return;
             }
         }

@@ -54,7 +54,8 @@ pub struct AdmittedRequest {
 impl AdmittedRequest {
     /// Returns the signer of the request's form once that has been verified, and otherwise `sender`.
     pub(crate) fn effective_sender(&self) -> &Sender {
-        self.object.as_ref().and_then(|object| object.form_signer.get()).unwrap_or(&self.sender)
+        let form = self.object.as_ref().and_then(|object| object.form_signer.get());
+        form.map_or(&self.sender, |(signer, _)| signer)
     }
 }
 

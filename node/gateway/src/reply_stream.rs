@@ -75,9 +75,14 @@ impl ReplySender {
 
     /// Waits until the connection has taken `bytes`, which count as reply memory until then. Closes the connection if
     /// the client stops reading for `body_timeout`.
-    pub async fn send(&self, mut bytes: Bytes) -> Result<(), Disconnected> {
+    pub async fn send(&self, bytes: Bytes) -> Result<(), Disconnected> {
         let mut reservation = self.pool.empty();
         reservation.force_to(bytes.len());
+        self.send_unreserved(bytes).await
+    }
+
+    /// Like [`send`](ReplySender::send), for bytes whose source bounds their memory.
+    pub(crate) async fn send_unreserved(&self, mut bytes: Bytes) -> Result<(), Disconnected> {
         while !bytes.is_empty() {
             let chunk = bytes.split_to(bytes.len().min(PendingReply::PROGRESS_BYTES));
             self.sent_bytes.inc_by(chunk.len() as u64);

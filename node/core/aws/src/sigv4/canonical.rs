@@ -129,7 +129,7 @@ fn path(path: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes S3's canonical path. It is encoded once and not normalized, because `a//b` and `a/../b` are keys of their own.
+/// Writes S3's canonical path. It is encoded once and not normalized, because `a//b` and `a/../b` are different keys.
 fn s3_path(path: &str, out: &mut Vec<u8>) {
     for segment in path.split('/').skip(1) {
         out.push(b'/');
