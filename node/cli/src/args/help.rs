@@ -61,6 +61,7 @@ the file.
 
 Pass secrets in files or variables, because other users can see flags:
   STATOR_ROOT_SECRET_KEY  instead of --root-secret-key-file
+  STATOR_SMTP_PASSWORD    instead of --smtp-password-file
   STATOR_JOIN_SECRET      instead of --join-secret-file
   STATOR_ARCHIVE_KEY      instead of --archive-key-file";
 

@@ -23,7 +23,8 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
-    logging::start(&settings.logs, "warn")?;
+    // Without --smtp, the log is the only place where the codes of user pools appear.
+    logging::start(&settings.logs, "warn,stator_mail=info")?;
     let accelerator = settings.accelerator.accelerator.map(|address| ("--accelerator", address));
     let web = settings.web.web_listen.map(|address| ("--web-listen", address));
     let redirect = settings.web.web_redirect_listen.map(|address| ("--web-redirect-listen", address));
@@ -42,8 +43,7 @@ pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
     };
     let encryption = settings.encryption.validate(&mut settings.archive, &data, true)?;
     let stores = ObjectStores::new(&settings.archive, &data, ARCHIVE_INTERVAL)?;
-    let secrets =
-        [&stores.secrets[..], settings.events.secret_file().as_slice(), settings.web.web_tls_key.as_slice()].concat();
+    let secrets = [stores.secrets.clone(), Vec::from_iter(settings.events.secret_file()), settings.web.secret_files()];
     let node_settings = NodeSettings {
         data,
         clients: ClientSettings {
@@ -82,7 +82,7 @@ pub fn run(mut settings: DevSettings) -> Result<(), ServerError> {
             ttl_changes: settings.expiry.ttl_changes,
         },
         anti_entropy: Default::default(),
-        functions: settings.functions.with_hidden_paths(&secrets),
+        functions: settings.functions.with_hidden_paths(&secrets.concat()),
         events: settings.events,
         stores,
     };

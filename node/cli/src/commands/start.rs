@@ -122,8 +122,8 @@ fn check_loopback(listen: SocketAddr, accelerator: Option<SocketAddr>) -> Result
 /// Returns the files that functions must not read.
 fn secret_files(settings: &StartSettings) -> Vec<PathBuf> {
     let StartSettings { clients, cluster, events, .. } = settings;
-    let files = [&clients.tls_key, &clients.web.web_tls_key, &cluster.join_secret_file, &clients.root_secret_key_file];
-    files.into_iter().flatten().cloned().chain(events.secret_file()).collect()
+    let files = [&clients.tls_key, &cluster.join_secret_file, &clients.root_secret_key_file];
+    files.into_iter().flatten().cloned().chain(events.secret_file()).chain(clients.web.secret_files()).collect()
 }
 
 fn check_web_tls(clients: &ClientArgs) -> Result<(), ServerError> {

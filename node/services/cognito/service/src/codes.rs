@@ -99,6 +99,7 @@ pub(crate) fn redeem(cx: &Context<'_>, user: &mut User, purpose: Purpose, given:
 
 async fn send_mail(cx: &Context<'_>, to: &str, subject: &str, body: &str) -> Answer<()> {
     let mail = Mail { sender_id: &cx.pool.id, to, reply_to: cx.pool.settings.reply_to.as_deref(), subject, body };
+    let _admitted = cx.cognito.admit_outside_call(&cx.pool)?;
     cx.cognito.mailer.send(mail).await.map_err(not_delivered)
 }
 

@@ -30,7 +30,7 @@ use serde_json::{Map, Value};
 use stator_aws::ErrorResponse;
 use stator_cluster::{Deadline, system_tables::SystemItems};
 use stator_cognito_model::state::{UserPool, UserPools};
-use stator_environment::Environment;
+use stator_environment::{Environment, FairPool, Holder, Share};
 use stator_jobs::Jobs;
 use stator_lambda_service::Functions;
 use stator_mail::Mailer;
@@ -38,6 +38,9 @@ use std::{sync::Arc, time::Duration};
 
 /// The timeout of one access to the catalog or a table. It is long enough for the election of a leader.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit on requests that wait for the mail server or a trigger. It is below the limit on all unsigned requests, so
+/// that one pool's slow calls leave room for the other pools.
+const OUTSIDE_CALLS_MAX: usize = 64;
 
 stator_environment::metrics! {
     struct Metrics in "stator_user_pools" {
@@ -45,7 +48,7 @@ stator_environment::metrics! {
         sign_ins: Counter => "Sessions that were started",
         wrong_passwords: Counter => "Sign-ins of existing users with a wrong password",
         refreshes: Counter => "Refresh tokens that were exchanged for new tokens",
-        throttles: Counter => "Requests that were refused because too many waited for cryptography",
+        throttles: Counter => "Requests that were refused because too many waited for cryptography, mail or triggers",
         trigger_failures: Counter => "Lambda triggers that could not be invoked or did not respond in time",
     }
 }
@@ -70,6 +73,7 @@ pub struct Cognito {
     mailer: Arc<Mailer>,
     issuer_url: Option<String>,
     addresses: public::AddressLimits,
+    outside_calls: FairPool,
     threads: threads::Threads,
     metrics: Metrics,
 }
@@ -80,7 +84,8 @@ impl Cognito {
         let Dependencies { environment, items, functions, mailer, issuer_url, addresses } = dependencies;
         let metrics = Metrics::new(registry);
         let threads = threads::Threads::new(environment.clone(), metrics.throttles.clone());
-        Cognito { environment, items, functions, mailer, issuer_url, addresses, threads, metrics }
+        let outside_calls = FairPool::new(OUTSIDE_CALLS_MAX);
+        Cognito { environment, items, functions, mailer, issuer_url, addresses, outside_calls, threads, metrics }
     }
 
     /// Returns the `iss` of a pool's tokens.
@@ -108,6 +113,14 @@ impl Cognito {
     pub async fn sign_access_token(&self, pool: &Arc<UserPool>, claims: Map<String, Value>) -> Answer<String> {
         let keys = pool.keys.clone();
         self.threads.run(&pool.id, move || keys::sign(&keys.access_token, claims)).await?
+    }
+
+    /// Counts a wait for the mail server or a trigger until the result is dropped.
+    fn admit_outside_call(&self, pool: &UserPool) -> Answer<Share> {
+        self.outside_calls.try_take(Holder::of(&pool.id), 1).ok_or_else(|| {
+            self.metrics.throttles.inc();
+            errors::TOO_MANY_REQUESTS.response("Too many requests of this user pool wait for mail or a trigger.")
+        })
     }
 
     fn now_ms(&self) -> u64 {

@@ -42,6 +42,7 @@ impl<'a> Event<'a> {
     /// Invokes the function, and returns the member `response` of its result. That is null if there is no function.
     pub async fn invoke(self, cx: &Context<'_>, function: &Option<String>) -> Answer<Value> {
         let Some(function) = function else { return Ok(Value::Null) };
+        let _admitted = cx.cognito.admit_outside_call(&cx.pool)?;
         let name = self.source.split('_').next().unwrap_or_default();
         let name = if name == "TokenGeneration" { "PreTokenGeneration" } else { name };
         let catalog = cx.cognito.items.tables.catalog();
