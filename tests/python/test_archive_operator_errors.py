@@ -65,6 +65,7 @@ def check_restores(node, client, expected):
         assert items(client, f"back-{number}") == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written", [0, 1, 8], ids=["no_writes", "fewer_writes", "more_writes"])
 def test_restore_after_a_cluster_rollback_excludes_the_discarded_writes(start, tmp_path, written):
     node, client = start(keys=KEY)
@@ -112,6 +113,7 @@ def test_cloned_cluster_does_not_modify_the_archive_until_the_original_stops(sta
     wait_until(lambda: FORKED in warnings(clone), 400, "the takeover")
 
 
+@pytest.mark.slow
 def test_starting_an_older_copy_of_the_cluster_leaves_later_writes_restorable(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()

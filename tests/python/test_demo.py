@@ -103,6 +103,7 @@ def test_demo_loses_no_orders_under_faults_and_cleans_up_on_quit(demo, folder):
     assert not list(folder.iterdir()) and not any(map(is_running, nodes))
 
 
+@pytest.mark.slow
 def test_demo_fills_an_added_node_and_loses_no_orders(demo):
     wait_for_status(demo, lambda region: region["health"] == "healthy")
     press(demo, "a")
@@ -228,6 +229,7 @@ def check_new_run(console):
     return state["regions"][0]["orders"]
 
 
+@pytest.mark.slow
 def test_demo_console_needs_the_token_survives_each_node_and_records_runs(demo, folder):
     console = Console(wait_for_status(demo, lambda region: True)["console"])
     # Keep reading the demo's output, because the demo stalls if the pipe is full.

@@ -364,6 +364,7 @@ def test_import_of_an_export_reproduces_the_table(one, bucket, table_name, form)
     assert scanned(client, table_name) == scanned(client, "music")
 
 
+@pytest.mark.slow
 def test_aws_cli_runs_backup_recovery_export_and_import(nodes, bucket, table_name):
     client, (restored, recovered, imported) = nodes.client(), (f"{table_name}-{number}" for number in range(3))
     backup = aws(nodes, "create-backup", "--table-name", "music", "--backup-name", "by-cli")["BackupDetails"][
@@ -437,6 +438,7 @@ def test_export_command_writes_to_s3_and_resumes_after_a_failure(one, s3, s3_pro
     assert f"{len(ITEMS)} items" in done.stderr
 
 
+@pytest.mark.slow
 def test_export_splits_a_partition_over_32_mb_into_several_files(tmp_path):
     nodes = clusters.start(clusters.started_nodes(tmp_path, 1))
     try:

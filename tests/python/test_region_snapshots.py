@@ -41,6 +41,7 @@ def put(region, key):
     region.cluster.client().put_item(TableName=TABLE, Item={"h": {"S": key}})
 
 
+@pytest.mark.slow
 def test_status_is_degraded_if_a_region_lost_its_replica_in_a_rollback(start, tmp_path):
     home, away = start("home", REGION), start("away", AWAY)
     home.link(away)

@@ -363,6 +363,7 @@ def test_failed_update_keeps_the_old_runtime_and_a_successful_one_replaces_it(tm
     assert (runtimes.state(), runtimes.hidden()) == ("installed", [(runtimes.directory / "powershell").resolve()])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
 def test_interrupted_add_installs_nothing_and_its_files_are_deleted(tmp_path, stop):
     runtimes = Runtimes(tmp_path / "runtimes", tmp_path)
