@@ -90,6 +90,13 @@ fn store(api: &mut Api, id: String, mut route: Route, transaction: &Transaction)
         require(!is_new, "An authorizer needs the authorization type CUSTOM or COGNITO_USER_POOLS")?;
         route.authorizer_id = None;
     }
+    if route.authorization != AuthorizationType::Cognito {
+        // Nothing would check the scopes, so treat them like such an authorizer.
+        let earlier = api.definition.routes.get(&id).map_or(&[][..], |earlier| &earlier.scopes[..]);
+        let is_new = route.scopes.iter().any(|scope| !earlier.contains(scope));
+        require(!is_new, "Authorization scopes need the authorization type COGNITO_USER_POOLS")?;
+        route.scopes.clear();
+    }
     let has_validator = route.validator_id.as_ref().is_none_or(|id| api.definition.validators.contains_key(id));
     require(has_validator, "Invalid Request Validator identifier specified")?;
     models::check_references(api, &route.request_models)?;
