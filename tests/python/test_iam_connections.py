@@ -469,7 +469,8 @@ def write_bucket_with_firehose(node, check):
 def check_notification(node, check, configuration):
     bucket, bucket_arn = new_bucket(node)
     request = {"Bucket": bucket, "NotificationConfiguration": configuration}
-    check("s3", "PutBucketNotificationConfiguration", bucket_arn, request, action="PutBucketNotification")
+    more = {"action": "PutBucketNotification", "refused_by": on(bucket_arn, "s3", "ListBucket")}
+    check("s3", "PutBucketNotificationConfiguration", bucket_arn, request, **more)
 
 
 @row("Bucket to queue, topic or function")
