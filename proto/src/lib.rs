@@ -7,12 +7,12 @@ mod wire_names;
 
 /// Messages between two nodes of a cluster.
 pub mod link {
-    tonic::include_proto!("stator.link.v10");
+    tonic::include_proto!("stator.link.v11");
 }
 
 /// The protocol by which a new node joins a cluster.
 pub mod join {
-    tonic::include_proto!("stator.join.v10");
+    tonic::include_proto!("stator.join.v11");
 }
 
 /// Messages between linked clusters. Each cluster is one region.
@@ -77,8 +77,8 @@ mod tests {
 
     /// The services and methods that earlier releases call and serve.
     const RELEASED: &[(&str, &str)] = &[
-        ("stator.link.v10.Link", "Open"),
-        ("stator.join.v10.Join", "Join"),
+        ("stator.link.v11.Link", "Open"),
+        ("stator.join.v11.Join", "Join"),
         ("stator.region.v3.Region", "Meet Call Identify"),
         (
             "stator.admin.v1.Admin",

@@ -233,7 +233,7 @@ def test_switching_on_rewrites_all_plain_files_and_offline_commands_still_work(n
     assert markers.find({"code": CODE.encode()}, *memory_folders(node))
     node.kill()
     assert markers.find(secrets, node.data) == []
-    assert (node.data / "format").read_text().endswith("format 16\n")
+    assert (node.data / "format").read_text().endswith("format 18\n")
 
     assert "unbroken chain" in offline(node, "audit", "verify")
     events = [json.loads(line) for line in offline(node, "audit", "read").splitlines()]

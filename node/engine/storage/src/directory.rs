@@ -12,10 +12,10 @@ use std::{
 
 /// The newest directory format version that this program can read.
 const FORMAT_VERSION: u32 = ENCRYPTED_FORMAT;
-/// The oldest format that this program can read. Pre-release builds wrote 1 to 14, and refuse anything higher.
-const PLAIN_FORMAT: u32 = 15;
+/// The oldest format that this program can read. Pre-release builds wrote 1 to 16, and refuse anything higher.
+const PLAIN_FORMAT: u32 = 17;
 /// The format of a directory that may contain encrypted files, so that a lost key file is noticed.
-const ENCRYPTED_FORMAT: u32 = 16;
+const ENCRYPTED_FORMAT: u32 = 18;
 /// The file with the data keys of an encrypted directory.
 pub const KEY_FILE: &str = "encryption-keys";
 const FORMAT_PREFIX: &str = "stator data directory, format ";
@@ -402,7 +402,7 @@ mod tests {
 
     #[test]
     fn directory_of_an_unsupported_format_is_refused_and_left_unchanged() {
-        for (format, advice) in [(1, PRE_RELEASE_ADVICE), (14, PRE_RELEASE_ADVICE), (FORMAT_VERSION + 1, "newer")] {
+        for (format, advice) in [(1, PRE_RELEASE_ADVICE), (16, PRE_RELEASE_ADVICE), (FORMAT_VERSION + 1, "newer")] {
             let directory = tempfile::tempdir().expect("create a temp directory");
             let path = directory.path();
             fs::write(path.join("format"), format!("{FORMAT_PREFIX}{format}\n")).expect("write");

@@ -15,30 +15,14 @@ use tonic::{
     server::NamedService,
 };
 
-/// The services that pre-release builds call. Their records have the same version numbers as ours but other encodings,
-/// so they must never be decoded.
-const PRE_RELEASE_SERVICES: [&str; 20] = [
-    "stator.link.v5.Link",
-    "stator.link.v6.Link",
-    "stator.link.v7.Link",
-    "stator.link.v8.Link",
-    "stator.link.v9.Link",
-    "stator.join.v5.Join",
-    "stator.join.v6.Join",
-    "stator.join.v7.Join",
-    "stator.join.v8.Join",
-    "stator.join.v9.Join",
-    "stator.link.v4.Link",
-    "stator.join.v4.Join",
-    "stator.link.v1.Link",
-    "stator.link.v2.Link",
-    "stator.link.v3.Link",
-    "stator.join.v1.Join",
-    "stator.join.v2.Join",
-    "stator.join.v3.Join",
-    "stator.region.v1.Region",
-    "stator.region.v2.Region",
-];
+/// Returns whether only pre-release builds call this gRPC service. Their records have the same version numbers as ours
+/// but other encodings, so they must never be decoded.
+fn is_pre_release(service: &str) -> bool {
+    [("stator.link.v", 10), ("stator.join.v", 10), ("stator.region.v", 2)].into_iter().any(|(package, last)| {
+        let version = service.strip_prefix(package).and_then(|rest| rest.split_once('.')?.0.parse::<u32>().ok());
+        version.is_some_and(|version| version <= last)
+    })
+}
 
 #[derive(Clone)]
 pub(crate) struct Services {
@@ -61,7 +45,7 @@ impl Service<http::Request<Body>> for Services {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let service = request.uri().path().split('/').nth(1);
-        if service.is_some_and(|service| PRE_RELEASE_SERVICES.contains(&service)) {
+        if service.is_some_and(is_pre_release) {
             let reason = format!("a pre-release build cannot work with a newer node. {PRE_RELEASE_ADVICE}");
             tracing::warn!("a node was refused: {reason}");
             // Pre-release builds show the message of this code, and do not retry a join.

@@ -29,12 +29,12 @@ async fn check_unauthenticated_call_is_refused(node: &Node, path: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_from_a_pre_release_build_is_refused_with_advice() {
     let (us, _eu) = linked().await;
-    for path in ["/stator.join.v1.Join/Join", "/stator.join.v9.Join/Join", "/stator.region.v1.Region/Meet"] {
+    for path in ["/stator.join.v1.Join/Join", "/stator.join.v10.Join/Join", "/stator.region.v1.Region/Meet"] {
         check_unauthenticated_call_is_refused(&us, path).await;
     }
     for (ca, path) in [
         (&*AUTHORITY, "/stator.link.v1.Link/Open"),
-        (&*AUTHORITY, "/stator.link.v9.Link/Open"),
+        (&*AUTHORITY, "/stator.link.v10.Link/Open"),
         (&*FOREIGN, "/stator.region.v2.Region/Call"),
     ] {
         let status = refusal(connection(&us, ca).await, path).await;
