@@ -2,5 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+#[cfg(test)]
+mod encodings;
 pub mod state;
 pub mod users;

@@ -60,3 +60,19 @@ pub(crate) fn random_text(random: &dyn Random, alphabet: &str, length: usize) ->
     let character = |_| char::from(alphabet.as_bytes()[(random.next_u64() % alphabet.len() as u64) as usize]);
     (0..length).map(character).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values were computed with Python's `cryptography`.
+    #[test]
+    fn digests_and_sealed_values_are_stable() {
+        let mut pool = UserPool::default();
+        std::sync::Arc::make_mut(&mut pool.keys).secret.0 = [6; 32];
+        let expected = "2269da2b282538764063b3c47a513bee9fb94489c33e7a89b012c7fd0e288371";
+        assert_eq!(hex::encode(digest(&pool, "code", b"a")), expected);
+        let sealed = [vec![1; 24], hex::decode("116e04b3e7b8d7ea5a291db03360ed37cf").unwrap()].concat();
+        assert_eq!(open(&pool, "verifier", &sealed), Some(b"v".to_vec()));
+    }
+}

@@ -7,6 +7,9 @@
 mod blob;
 mod checksum;
 mod collector;
+#[cfg(test)]
+mod encodings;
+pub mod fuzz;
 mod listing;
 mod location;
 mod multipart;

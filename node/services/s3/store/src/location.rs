@@ -205,3 +205,14 @@ impl Location {
 pub(crate) fn store_failed(error: ObjectError) -> StoreError {
     StoreError::Unavailable(format!("the store for objects (--object-store) has failed: {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encoding_of_a_registration_is_stable() {
+        let stored = Registration { store_id: "s".into(), owner: (2, 3), writer: [4; 8], generation: 5, version: 6 };
+        assert_eq!(stator_format::encode(&stored, 0), [1, 1, b's', 2, 3, 4, 4, 4, 4, 4, 4, 4, 4, 5, 6]);
+    }
+}

@@ -167,6 +167,32 @@ fn bucket_gets_a_new_entity_when_polling_starts_or_stops_and_a_clone_turns_it_of
 }
 
 #[test]
+fn encodings_are_stable() {
+    let (id, destination, events) = ("i".into(), "d".into(), vec!["e".into()]);
+    let rule = Rule { id, destination, events, prefix: Some("p".into()), suffix: None };
+    let configuration = Arc::new(Configuration { rules: vec![rule], sends_to_eventbridge: true });
+    let entity = stator_messages::EntityId { token: stator_item::Token(3), id: 4 };
+    let bucket = Bucket { configuration, source: Source::Own { id: 2 }, entity, previous_entities: vec![entity] };
+    let record = [1, 1, 1, b'b', 1, 1, b'i', 1, b'd', 1, 1, b'e', 1, 1, b'p', 0, 1, 3, 2, 3, 4, 1, 3, 4];
+    assert_eq!(stator_format::encode(&NotifyingBuckets([("b".into(), bucket)].into()), 0), record);
+    for (update, bytes) in [
+        (BucketUpdate::Configuration(Arc::default()), vec![0, 0, 0]),
+        (BucketUpdate::Source(Source::DEFAULT), vec![1, 0, 10]),
+        (BucketUpdate::Source(Source::Webhook { token_hash: [1; 32] }), vec![1; 34]),
+        (BucketUpdate::Source(Source::Off), vec![1, 2]),
+        (BucketUpdate::Restore(Arc::default()), vec![2, 0, 0]),
+        (BucketUpdate::ConfigurationIf { expected: Arc::default(), new: Arc::default() }, vec![3, 0, 0, 0, 0]),
+        (BucketUpdate::Own { id: 2, expected: None, new: Arc::default() }, vec![4, 2, 0, 0, 0]),
+        (BucketUpdate::RemoveObsolete, vec![5]),
+    ] {
+        let change = BucketChange { name: "b".into(), update, random: 7 };
+        testing::check_encoding(change, &[&[1, b'b'], &*bytes, &[7]].concat());
+    }
+    let refusals = [BucketRefusal::TooMany, BucketRefusal::RulesChanged, BucketRefusal::OtherBucket];
+    testing::check_encoding(refusals, &[0, 1, 2]);
+}
+
+#[test]
 fn conditional_change_is_refused_if_the_rules_have_changed() {
     let mut catalog = testing::cluster(1);
     let rules = Arc::new(Configuration { rules: Vec::new(), sends_to_eventbridge: true });

@@ -55,4 +55,16 @@ fn encodings_are_stable() {
     let section = Buckets::from(vec![Arc::new(Bucket::new("a", 1, 2))]);
     assert_eq!(stator_format::encode(&section, 0), [&[1, 1], &*bucket].concat());
     testing::check_change(set_policy(1, "p"), &[37, 200, 6, 1, 1, 0, 1, 1, b'p'], true);
+    testing::check_encoding(BucketChange::Create(Box::new(Bucket::new("a", 1, 2))), &[&[0], &*bucket].concat());
+    testing::check_encoding(BucketChange::Delete(1), &[2, 1]);
+    let ([origins, methods, headers, exposed_headers], id) = (["o", "m", "h", "e"].map(|it| vec![it.into()]), None);
+    let rule = CorsRule { id, origins, methods, headers, exposed_headers, max_age_s: Some(9) };
+    testing::check_encoding(BucketUpdate::Cors(vec![rule]), b"\x01\x01\0\x01\x01o\x01\x01m\x01\x01h\x01\x01e\x01\x09");
+    testing::check_encoding(BucketUpdate::Tags(Tags::new()), &[2, 0]);
+    testing::check_encoding(BucketUpdate::SomeTags(vec!["k".into()], Tags::new()), &[3, 1, 1, b'k', 0]);
+    let block =
+        PublicAccessBlock { blocks_acls: true, ignores_acls: false, blocks_policy: true, restricts_bucket: false };
+    testing::check_encoding(BucketUpdate::PublicAccessBlock(Some(block)), &[4, 1, 1, 0, 1, 0]);
+    use BucketRefusal::*;
+    testing::check_encoding([Exists, NotFound, TooMany, TooLarge, TooManyTags], &[0, 1, 2, 3, 4]);
 }
