@@ -369,6 +369,26 @@ mutants! {
     SkipStepLimit = "skip-step-limit",
     /// Injected bug: an execution stays open after its interpreter has panicked.
     RepeatStepAfterPanic = "repeat-step-after-panic",
+    /// Injected bug: an object's row is written without the request's precondition.
+    CommitWithoutPrecondition = "commit-without-precondition",
+    /// Injected bug: a commit does not read the marker of DeleteBucket.
+    CommitIntoDeletedBucket = "commit-into-deleted-bucket",
+    /// Injected bug: the garbage collector deletes the bytes that objects name.
+    CollectNamedBlobs = "collect-named-blobs",
+    /// Injected bug: the garbage collector does not ask which bytes the backups name.
+    CollectBackedUpBlobs = "collect-backed-up-blobs",
+    /// Injected bug: the parts of an aborted or completed multipart upload are never deleted.
+    KeepPartsOfEndedUpload = "keep-parts-of-ended-upload",
+    /// Injected bug: a user's code stays valid after its use.
+    KeepRedeemedCode = "keep-redeemed-code",
+    /// Injected bug: an SRP challenge is accepted although it is marked as used.
+    AcceptUsedChallenge = "accept-used-challenge",
+    /// Injected bug: a session that cannot be read counts as missing.
+    UnreadableSessionIsMissing = "unreadable-session-is-missing",
+    /// Injected bug: a request takes an alias's claim without failing the previous user's change in progress.
+    ClaimAliasWithoutFencing = "claim-alias-without-fencing",
+    /// Injected bug: a sign-out is acknowledged although its write has failed or lost a conflict.
+    IgnoreFailedSignOut = "ignore-failed-sign-out",
 }
 
 impl Mutant {

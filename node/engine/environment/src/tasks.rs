@@ -1,7 +1,10 @@
 //! Task spawning. Every task belongs to a node, so that the simulation can stop polling the tasks of a paused node and
 //! drop the tasks of a crashed node.
 
-use crate::BoxFuture;
+use crate::{BoxFuture, os};
+use std::{io, thread};
+
+const LOW_PRIORITY_NICE: i32 = 10;
 
 /// Spawns tasks on behalf of one node.
 pub trait Tasks: Send + Sync + 'static {
@@ -11,6 +14,16 @@ pub trait Tasks: Send + Sync + 'static {
     /// Runs `work`, which may block on the disk, on a thread where it does not stall async tasks. The number of threads
     /// is bounded, but the queue of waiting work is not.
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
+
+    /// Starts `work`, which only computes, on a new thread of low priority. The caller bounds the number of threads.
+    fn spawn_low_priority(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        let work = move || {
+            // This fails only if the priority is already lower.
+            let _ = os::set_thread_nice(LOW_PRIORITY_NICE);
+            work();
+        };
+        thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+    }
 }
 
 /// A handle to a running task. Dropping the handle detaches the task, and [`Task::stop`] cancels it.

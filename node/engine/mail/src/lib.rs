@@ -104,7 +104,7 @@ pub struct Mailer(Destination);
 enum Destination {
     #[default]
     None,
-    Log,
+    Local(Box<dyn Fn(Mail<'_>) + Send + Sync>),
     Smtp(Box<SmtpClient>),
 }
 
@@ -120,7 +120,14 @@ struct SmtpClient {
 impl Mailer {
     /// Returns a mailer that writes each mail to the log, with its codes and passwords. For development only.
     pub fn logging() -> Mailer {
-        Mailer(Destination::Log)
+        Mailer::local(|Mail { to, subject, body, .. }| {
+            tracing::info!(to, subject, body, "a mail was not sent, because the node has no --smtp");
+        })
+    }
+
+    /// Returns a mailer that passes each mail to `receive` instead of sending it.
+    pub fn local(receive: impl Fn(Mail<'_>) + Send + Sync + 'static) -> Mailer {
+        Mailer(Destination::Local(Box::new(receive)))
     }
 
     /// Returns a mailer that sends through `server`, and registers its metrics.
@@ -139,9 +146,8 @@ impl Mailer {
     pub async fn send(&self, mail: Mail<'_>) -> Result<(), MailError> {
         match &self.0 {
             Destination::None => Err(MailError::NotConfigured),
-            Destination::Log => {
-                let Mail { to, subject, body, .. } = mail;
-                tracing::info!(to, subject, body, "a mail was not sent, because the node has no --smtp");
+            Destination::Local(receive) => {
+                receive(mail);
                 Ok(())
             }
             Destination::Smtp(client) => client.send(mail).await,
@@ -153,7 +159,7 @@ impl Mailer {
         let Destination::Smtp(client) = &self.0 else { return None };
         let (failed_at, reason) = client.failure.lock().clone()?;
         let is_recent = client.environment.clock.elapsed() < failed_at + FAILURE_AGE_MAX;
-        is_recent.then(|| format!("User pools cannot send mail through --smtp: {reason:.300}"))
+        is_recent.then(|| format!("user pools cannot send mail through --smtp: {reason:.300}"))
     }
 }
 
