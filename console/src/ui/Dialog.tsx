@@ -1,5 +1,5 @@
-import { X } from "lucide-preact";
-import type { ComponentChildren } from "preact";
+import { Plus, X } from "lucide-preact";
+import type { ComponentChildren, ComponentType } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Button, Form, TextField } from "./controls.tsx";
 import { useAction } from "./hooks.ts";
@@ -89,6 +89,17 @@ export function useDialog() {
   const [dialog, setDialog] = useState<ComponentChildren>();
   const open = (render: (onClose: () => void) => ComponentChildren) => setDialog(render(() => setDialog(undefined)));
   return [dialog, open] as const;
+}
+
+/** Returns a page's primary button, which opens `Create`, and that dialog while it is open. */
+export function useCreateDialog(label: string, Create: ComponentType<{ onClose: () => void }>) {
+  const [dialog, open] = useDialog();
+  const button = (
+    <Button variant="primary" icon={Plus} onClick={() => open((onClose) => <Create onClose={onClose} />)}>
+      {label}
+    </Button>
+  );
+  return [button, dialog] as const;
 }
 
 /** A field that keeps its form from being submitted until the user has typed the resource's name. */

@@ -176,6 +176,17 @@ function Rows<Item, Details>(
 /** The members of a `ListSource` whose list operation returns everything that the rows show. */
 export const WITHOUT_DETAILS = { describe: async () => true, isStale: () => false };
 
+/** Returns the members of a `ListSource` whose list operation returns all items at once, and has no filter. */
+export function filteredByName<Item>(
+  listAll: (signal: AbortSignal) => Promise<Item[]>,
+  nameOf: (item: Item) => string,
+) {
+  const list: ListSource<Item, unknown>["list"] = async (text, _, signal) => ({
+    items: (await listAll(signal)).filter((item) => nameOf(item).includes(text)),
+  });
+  return { filterLabel: "Name contains", list, requestsMax: 1, keyOf: nameOf };
+}
+
 /** Returns a cell that is empty until the row has details. */
 export function detail<Details>(cell: (details: Details) => ComponentChildren) {
   return ({ details }: Row<unknown, Details>) => details && cell(details);

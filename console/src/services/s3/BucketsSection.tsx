@@ -1,14 +1,13 @@
 import "../events/events.css";
 import "./buckets.css";
-import { FolderOpen, Plus } from "lucide-preact";
+import { FolderOpen } from "lucide-preact";
 import { Link, Redirect, Route, Switch } from "wouter-preact";
-import { Button } from "../../ui/controls.tsx";
-import { useDialog } from "../../ui/Dialog.tsx";
+import { useCreateDialog } from "../../ui/Dialog.tsx";
 import { dateTime } from "../../ui/format.ts";
 import { Card, Page } from "../../ui/layout.tsx";
 import { NotFound } from "../../ui/NotFound.tsx";
 import { Empty } from "../../ui/states.tsx";
-import { type ListSource, PagedList, WITHOUT_DETAILS } from "../events/PagedList.tsx";
+import { filteredByName, type ListSource, PagedList, WITHOUT_DETAILS } from "../events/PagedList.tsx";
 import { type Bucket, listBuckets } from "./api.ts";
 import { ObjectsPage, PermissionsPage } from "./BucketPage.tsx";
 import { CreateBucketDialog } from "./dialogs.tsx";
@@ -19,10 +18,7 @@ const BUCKETS: ListSource<Bucket, boolean> = {
   ...WITHOUT_DETAILS,
   label: "Buckets",
   noun: "bucket",
-  filterLabel: "Name contains",
-  list: async (text, _, signal) => ({ items: (await listBuckets(signal)).filter(({ name }) => name.includes(text)) }),
-  requestsMax: 1,
-  keyOf: ({ name }) => name,
+  ...filteredByName(listBuckets, ({ name }) => name),
 };
 
 export default function BucketsSection() {
@@ -43,12 +39,7 @@ export default function BucketsSection() {
 }
 
 function BucketList() {
-  const [dialog, open] = useDialog();
-  const create = (
-    <Button variant="primary" icon={Plus} onClick={() => open((onClose) => <CreateBucketDialog onClose={onClose} />)}>
-      Create bucket
-    </Button>
-  );
+  const [create, dialog] = useCreateDialog("Create bucket", CreateBucketDialog);
   return (
     <Page title="Buckets" description="S3 buckets and their objects." actions={create}>
       <Card>

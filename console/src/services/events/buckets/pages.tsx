@@ -9,7 +9,7 @@ import { folderPath } from "../../s3/paths.ts";
 import { BACKLOG_COLUMNS, backlogEntries } from "../backlog.ts";
 import { ArnLink, ListPage, ResourcePage, seconds } from "../common.tsx";
 import { Excerpt } from "../messages.tsx";
-import { type ListSource, PagedList, type Row } from "../PagedList.tsx";
+import { filteredByName, type ListSource, PagedList, type Row } from "../PagedList.tsx";
 import { bucketPath, busPath } from "../paths.ts";
 import { DEFAULT_BUS } from "../rules/api.ts";
 import { type Bucket, listBuckets, type Rule } from "./api.ts";
@@ -22,10 +22,7 @@ const BUS_RULE: Rule = { id: "–", destination: "", events: ["All"], prefix: nu
 const SOURCE: ListSource<Bucket, Bucket> = {
   label: "Buckets",
   noun: "bucket",
-  filterLabel: "Name contains",
-  list: async (text, _, signal) => ({ items: (await listBuckets(signal)).filter(({ name }) => name.includes(text)) }),
-  requestsMax: 1,
-  keyOf: ({ name }) => name,
+  ...filteredByName(listBuckets, ({ name }) => name),
   describe: async (bucket) => bucket,
   isStale: () => false,
 };

@@ -10,7 +10,7 @@ import { BACKLOG_POLL_MS } from "../backlog.ts";
 import { ArnLink, age, ListPage, ResourcePage, seconds } from "../common.tsx";
 import { encodeData } from "../data.ts";
 import { Excerpt, SendDialog } from "../messages.tsx";
-import { detail, detailOrStatus, type ListSource, PagedList, type Row } from "../PagedList.tsx";
+import { detail, detailOrStatus, filteredByName, type ListSource, PagedList, type Row } from "../PagedList.tsx";
 import { deliveryStreamPath, nameOf } from "../paths.ts";
 import {
   type DeliveryStream,
@@ -25,12 +25,7 @@ import {
 const SOURCE: ListSource<string, DeliveryStream> = {
   label: "Firehose streams",
   noun: "stream",
-  filterLabel: "Name contains",
-  list: async (text, _, signal) => ({
-    items: (await listDeliveryStreams(signal)).filter((name) => name.includes(text)),
-  }),
-  requestsMax: 1,
-  keyOf: (name) => name,
+  ...filteredByName(listDeliveryStreams, (name) => name),
   describe: describeDeliveryStream,
   // Each read is an audit event.
   isStale: () => false,

@@ -1,7 +1,6 @@
-import { Plus, Waves } from "lucide-preact";
+import { Waves } from "lucide-preact";
 import { Link } from "wouter-preact";
-import { Button } from "../../../ui/controls.tsx";
-import { useDialog } from "../../../ui/Dialog.tsx";
+import { useCreateDialog } from "../../../ui/Dialog.tsx";
 import { count } from "../../../ui/format.ts";
 import { Card, type Column, StatusBadge } from "../../../ui/layout.tsx";
 import { Empty } from "../../../ui/states.tsx";
@@ -33,12 +32,7 @@ const COLUMNS: Column<Row<string, Stream>>[] = [
 ];
 
 export function StreamList() {
-  const [dialog, open] = useDialog();
-  const create = (
-    <Button variant="primary" icon={Plus} onClick={() => open((onClose) => <CreateStreamDialog onClose={onClose} />)}>
-      Create stream
-    </Button>
-  );
+  const [create, dialog] = useCreateDialog("Create stream", CreateStreamDialog);
   const empty = (
     <Empty icon={Waves} title="No Kinesis streams yet">
       A stream keeps records in order, for any number of readers. Create one here, or with{" "}

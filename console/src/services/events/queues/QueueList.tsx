@@ -1,7 +1,6 @@
-import { Inbox, Plus } from "lucide-preact";
+import { Inbox } from "lucide-preact";
 import { Link } from "wouter-preact";
-import { Button } from "../../../ui/controls.tsx";
-import { useDialog } from "../../../ui/Dialog.tsx";
+import { useCreateDialog } from "../../../ui/Dialog.tsx";
 import { bytes, count } from "../../../ui/format.ts";
 import { Card, type Column } from "../../../ui/layout.tsx";
 import { Empty } from "../../../ui/states.tsx";
@@ -32,12 +31,7 @@ const COLUMNS: Column<Row<string, Queue>>[] = [
 ];
 
 export function QueueList() {
-  const [dialog, open] = useDialog();
-  const create = (
-    <Button variant="primary" icon={Plus} onClick={() => open((onClose) => <CreateQueueDialog onClose={onClose} />)}>
-      Create queue
-    </Button>
-  );
+  const [create, dialog] = useCreateDialog("Create queue", CreateQueueDialog);
   const empty = (
     <Empty icon={Inbox} title="No queues yet">
       A queue keeps messages until a receiver has processed them. Create one here, or with{" "}

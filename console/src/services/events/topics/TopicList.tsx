@@ -1,7 +1,6 @@
-import { Megaphone, Plus } from "lucide-preact";
+import { Megaphone } from "lucide-preact";
 import { Link } from "wouter-preact";
-import { Button } from "../../../ui/controls.tsx";
-import { useDialog } from "../../../ui/Dialog.tsx";
+import { useCreateDialog } from "../../../ui/Dialog.tsx";
 import { bytes, count } from "../../../ui/format.ts";
 import { Card, type Column } from "../../../ui/layout.tsx";
 import { Empty } from "../../../ui/states.tsx";
@@ -36,12 +35,7 @@ const COLUMNS: Column<Row<string, Topic>>[] = [
 ];
 
 export function TopicList() {
-  const [dialog, open] = useDialog();
-  const create = (
-    <Button variant="primary" icon={Plus} onClick={() => open((onClose) => <CreateTopicDialog onClose={onClose} />)}>
-      Create topic
-    </Button>
-  );
+  const [create, dialog] = useCreateDialog("Create topic", CreateTopicDialog);
   const empty = (
     <Empty icon={Megaphone} title="No topics yet">
       A topic delivers each message to all its queues, functions and HTTP endpoints. Create one here, or with{" "}
