@@ -154,6 +154,7 @@ fn changes_and_refusals_are_stable() {
         (PoolUpdate::UpdateResourceServer(a(), ResourceServer::default()), vec![10, 1, b'a', 0, 0]),
         (PoolUpdate::DeleteResourceServer(a()), vec![11, 1, b'a']),
         (PoolUpdate::CreateDomain(a()), vec![12, 1, b'a']),
+        (PoolUpdate::SigningKeys(Box::default()), vec![14, 0, 0, 0, 0, 0, 0]),
     ] {
         check_encoding(update, &bytes);
     }

@@ -16,6 +16,8 @@ pub const VERSION: &str = "v";
 /// The attribute with an item's encoded record.
 pub const RECORD: &str = "d";
 
+const HOUR_MS: u64 = 3_600_000;
+
 pub const EMAIL: &str = "email";
 pub const EMAIL_VERIFIED: &str = "email_verified";
 pub const PREFERRED_USERNAME: &str = "preferred_username";
@@ -105,6 +107,12 @@ pub struct Code {
     pub expires_ms: u64,
 }
 
+/// Returns whether a stored time is too far ahead for the difference between nodes, so that a clock has been corrected
+/// since. A limit that counts from it would last for the size of the error.
+pub fn is_in_future(stored_ms: u64, now_ms: u64) -> bool {
+    stored_ms > now_ms + 60_000
+}
+
 /// Counts events in the hour that starts with the first.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct HourlyCount {
@@ -115,13 +123,14 @@ pub struct HourlyCount {
 impl HourlyCount {
     /// Returns the count of the current hour.
     pub fn get(self, now_ms: u64) -> u32 {
-        if now_ms < self.end_ms { self.count } else { 0 }
+        let is_current = now_ms < self.end_ms && !is_in_future(self.end_ms.saturating_sub(HOUR_MS), now_ms);
+        if is_current { self.count } else { 0 }
     }
 
     /// Counts an event.
     pub fn add(&mut self, now_ms: u64) {
-        if now_ms >= self.end_ms {
-            *self = HourlyCount { end_ms: now_ms + 3_600_000, count: 0 };
+        if self.get(now_ms) == 0 {
+            *self = HourlyCount { end_ms: now_ms + HOUR_MS, count: 0 };
         }
         self.count = self.count.saturating_add(1);
     }

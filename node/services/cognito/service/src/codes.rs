@@ -12,6 +12,7 @@ use stator_aws::ErrorResponse;
 use stator_catalog::Secret;
 use stator_cognito_model::users::{Code, EMAIL, Purpose, User};
 use stator_mail::{Mail, MailError};
+use stator_mutants::Mutant;
 
 // For each user and hour. The first is also the limit of an unverified address, and the second that of one code.
 const CODES_SENT_MAX: u32 = 10;
@@ -55,7 +56,8 @@ pub(crate) async fn count_recipient(cx: &Context<'_>, email: Option<&str>) -> An
     if store::count(cx, &key, CODES_SENT_MAX).await? { Ok(()) } else { Err(limit_exceeded()) }
 }
 
-/// Resets a user's limits for an administrator's request, because anybody can use them up.
+/// Resets a user's limits, which anybody can use up. Call it only for a request that the guesser cannot cause: triggers
+/// and backends often change attributes on behalf of anybody.
 pub(crate) fn reset_limits(user: &mut User) {
     (user.codes_sent, user.wrong_codes) = Default::default();
 }
@@ -75,7 +77,7 @@ pub(crate) fn add(cx: &Context<'_>, user: &mut User, purpose: Purpose, email: St
 }
 
 /// Removes a correct code from the user, and returns the address that got it. For a wrong one, it counts the attempt
-/// and returns `None`: store the user before reporting the [`mismatch`].
+/// and returns `None`. Call it only within [`attempt`].
 pub(crate) fn redeem(cx: &Context<'_>, user: &mut User, purpose: Purpose, given: &str) -> Answer<Option<String>> {
     if user.wrong_codes.get(cx.now_ms()) >= WRONG_CODES_MAX {
         return Err(limit_exceeded());
@@ -83,11 +85,14 @@ pub(crate) fn redeem(cx: &Context<'_>, user: &mut User, purpose: Purpose, given:
     let expired = || errors::EXPIRED_CODE.response("Invalid code provided, please request a code again.");
     match user.codes.get(&purpose) {
         Some(code) if secrets::is_equal(code.digest.0, digest(cx, user, given)) => {
+            if stator_mutants::is(Mutant::KeepRedeemedCode) {
+                return Ok(Some(code.email.clone()));
+            }
             let code = user.codes.remove(&purpose).filter(|code| cx.now_ms() < code.expires_ms);
             code.map(|code| Some(code.email)).ok_or_else(expired)
         }
         None if !cx.hides_user_existence() => Err(expired()),
-        None => Ok(None),
+        None => Err(mismatch()),
         Some(_) => {
             user.wrong_codes.add(cx.now_ms());
             user.codes.entry(purpose).and_modify(|code| code.wrong_guesses += 1);
@@ -97,9 +102,25 @@ pub(crate) fn redeem(cx: &Context<'_>, user: &mut User, purpose: Purpose, given:
     }
 }
 
+/// Changes a user with `edit`, which [redeems](redeem) a code and returns whether it is correct. It must not fail
+/// because the code is correct. Returns the changed user, or fails with the [`mismatch`].
+///
+/// A correct code first gets a write without effect. The change itself may fail before it writes the user, as with
+/// `AliasExistsException`, and that would reveal the code to guesses that are never counted: concurrent ones, and those
+/// on a full disk.
+pub(crate) async fn attempt(cx: &Context<'_>, user: &User, edit: impl Fn(&mut User) -> Answer<bool>) -> Answer<User> {
+    let count_if_wrong = |user: &mut User| if edit(&mut user.clone())? { Ok(true) } else { edit(user).map(|_| false) };
+    if store::update(cx, user, count_if_wrong).await?.1
+        && let (user, true) = store::update(cx, user, edit).await?
+    {
+        return Ok(user);
+    }
+    Err(mismatch())
+}
+
 async fn send_mail(cx: &Context<'_>, to: &str, subject: &str, body: &str) -> Answer<()> {
     let mail = Mail { sender_id: &cx.pool.id, to, reply_to: cx.pool.settings.reply_to.as_deref(), subject, body };
-    let _admitted = cx.cognito.admit_outside_call(&cx.pool)?;
+    let _admitted = cx.with_outside_call(true)?;
     cx.cognito.mailer.send(mail).await.map_err(not_delivered)
 }
 
@@ -138,4 +159,29 @@ pub(crate) fn simulated_delivery(cx: &Context<'_>, name: &str) -> CodeDeliveryDe
     }
     let [letter, ..] = secrets::digest(&cx.pool, "delivery", cx.pool.names.normalize(name).as_bytes());
     delivery(&format!("{name}@{}", char::from(b'a' + letter % 26)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{operations::Request, tests::Fixture};
+
+    #[tokio::test]
+    async fn code_expires_after_a_day_or_for_a_new_password_after_an_hour() {
+        let fixture = Fixture::new();
+        let request = Request { cognito: &fixture.cognito, lineage: Default::default(), network: None };
+        let cx = &request.in_pool(Default::default());
+        for (purpose, hours) in [(Purpose::ConfirmSignUp, 24), (Purpose::VerifyEmail, 24), (Purpose::ResetPassword, 1)]
+        {
+            let mut user = User::default();
+            fixture.clock.set_ahead(0);
+            let NewCode { code, email } = add(cx, &mut user, purpose, "ada@example.com".to_owned()).unwrap();
+            let redeem_after = |ms| {
+                fixture.clock.set_ahead(ms);
+                redeem(cx, &mut user.clone(), purpose, &code).map_err(|error| error.short_name())
+            };
+            assert_eq!(redeem_after(hours * 3_600_000 - 1), Ok(Some(email)));
+            assert_eq!(redeem_after(hours * 3_600_000), Err("ExpiredCodeException"));
+        }
+    }
 }

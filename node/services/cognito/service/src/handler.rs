@@ -21,6 +21,7 @@ use stator_gateway::{
     target,
 };
 use std::{borrow::Cow, sync::Arc};
+use tokio::sync::oneshot;
 
 /// The most bytes in the body of an operation that anybody can call.
 const UNSIGNED_BODY_BYTES_MAX: usize = 128 << 10;
@@ -57,11 +58,14 @@ impl Handler for CognitoApi {
         }
         let _memory = RequestMemory::new(call.gateway, memory::of_json(body)).await?;
         let json = if api::is_unsigned(operation) {
-            let request = Request { cognito: self.0.get(call.allow_anyone()?), lineage: call.lineage() };
-            let too_many =
-                || api::generated::errors::TOO_MANY_REQUESTS.response("Too many requests from this address.");
-            let _admitted = request.cognito.addresses.admit(call).ok_or_else(too_many)?;
-            answer_unsigned(request, operation, body).await?
+            let cognito = self.0.get(call.allow_anyone()?).clone();
+            let (network, admitted) = cognito.addresses.admit(call)?;
+            let (lineage, body) = (call.lineage(), call.admitted()?.body.bytes.clone());
+            let answer = async move {
+                let _admitted = admitted;
+                answer_unsigned(Request { cognito: &cognito, lineage, network }, operation, &body).await
+            };
+            if may_confirm_user(operation) { detached(call, answer).await? } else { answer.await? }
         } else {
             Control::new(call, &self.0, operation, body).await?.answer().await?
         };
@@ -96,6 +100,17 @@ impl Service for CognitoApi {
 
 fn is_unsigned(request: &Answer<Operation>) -> bool {
     request.as_ref().is_ok_and(|operation| api::is_unsigned(*operation))
+}
+
+fn may_confirm_user(operation: Operation) -> bool {
+    matches!(operation, Operation::SignUp | Operation::ConfirmSignUp | Operation::ConfirmForgotPassword)
+}
+
+/// Runs an operation to its end even if the client disconnects, which would otherwise skip PostConfirmation.
+async fn detached(call: &Call<'_>, answer: impl Future<Output = Answer<Vec<u8>>> + Send + 'static) -> Answer<Vec<u8>> {
+    let (sender, result) = oneshot::channel();
+    call.gateway.environment.tasks.spawn("user pool request", Box::pin(async move { drop(sender.send(answer.await)) }));
+    result.await.map_err(crate::unavailable)?
 }
 
 /// The result of an operation, which is a structure or nothing.

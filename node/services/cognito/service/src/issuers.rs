@@ -1,6 +1,6 @@
 //! Gives the keys of the cluster's own user pools to the verifiers of tokens: the authorizers of APIs, and STS.
 
-use crate::Cognito;
+use crate::{Cognito, keys};
 use stator_environment::BoxFuture;
 use stator_oidc::{KeySet, LocalIssuers, TokenError};
 
@@ -12,7 +12,10 @@ impl LocalIssuers for Cognito {
         Box::pin(async move {
             let id = local_pool_id(issuer, self.issuer_url.as_deref())?;
             Some(match self.find(|pools| pools.get(id).cloned()).await {
-                Ok(Some(pool)) => KeySet::parse(pool.jwks().as_bytes()).ok_or(TokenError::IssuerUnavailable),
+                Ok(Some(pool)) => {
+                    let pool = keys::wait(self, &pool).await.ok();
+                    pool.and_then(|pool| KeySet::parse(pool.jwks().as_bytes())).ok_or(TokenError::IssuerUnavailable)
+                }
                 Ok(None) => Err(TokenError::UnknownKey),
                 Err(_) => Err(TokenError::IssuerUnavailable),
             })

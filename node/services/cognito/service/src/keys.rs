@@ -17,10 +17,12 @@ use rsa::{
     traits::PublicKeyParts,
 };
 use serde_json::{Map, Value, json};
-use stator_catalog::Secret;
-use stator_cognito_model::state::{PoolKeys, SigningKey};
+use stator_catalog::{Catalog, Secret};
+use stator_cluster::Node;
+use stator_cognito_model::state::{PoolChange, PoolKeys, PoolUpdate, SigningKey, UserPool, UserPools};
 use stator_environment::{Holder, Random};
-use std::{convert::Infallible, time::Duration};
+use stator_jobs::{Job, change_catalog};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 const KEY_BITS: usize = 2_048;
 const EXPONENT: [u8; 3] = [1, 0, 1];
@@ -55,17 +57,65 @@ fn generate_key(random: &dyn Random) -> Option<SigningKey> {
     Some(SigningKey { id: URL_SAFE_NO_PAD.encode(digest(&SHA256, &modulus)), modulus, private: Secret(private) })
 }
 
+fn generate_signing_keys(random: &dyn Random) -> Option<[SigningKey; 2]> {
+    let mut keys = (0..8).filter_map(|_| generate_key(random));
+    Some([keys.next()?, keys.next()?])
+}
+
 /// Generates the keys of a new pool.
 pub(crate) async fn generate(cognito: &Cognito) -> Answer<PoolKeys> {
     let (random, secret) = (cognito.environment.random.clone(), Secret(cognito.random()));
     let job = move || {
-        let mut keys = (0..8).filter_map(|_| generate_key(&*random));
-        Some(PoolKeys { id_token: keys.next()?, access_token: keys.next()?, secret })
+        let [id_token, access_token] = generate_signing_keys(&*random)?;
+        Some(PoolKeys { id_token, access_token, secret })
     };
     let turn = (Holder::of(""), GENERATION_WAIT_MAX);
     let generated = cognito.threads.key_generation.run(&cognito.environment, turn, job).await;
     let busy = || errors::TOO_MANY_REQUESTS.response("Too many user pools are being created: try again later.");
     generated.ok_or_else(busy)?.ok_or_else(|| unavailable("cannot generate a key"))
+}
+
+/// Gives signing keys to the pools of a clone or a restore.
+pub(crate) struct KeyGeneration(pub Arc<Node>);
+
+impl Job for KeyGeneration {
+    const NAME: &'static str = "user pool key generation";
+    const CONCURRENCY: usize = 1;
+    /// The id of a pool.
+    type Id = String;
+    type Error = String;
+
+    fn due(&self, catalog: &Catalog) -> Vec<String> {
+        let pools = catalog.section::<UserPools>().iter();
+        pools.filter(|pool| !pool.has_signing_keys()).map(|pool| pool.id.clone()).collect()
+    }
+
+    async fn work(&self, id: &String) -> Result<(), String> {
+        if !self.due(&self.0.catalog()).contains(id) {
+            return Ok(());
+        }
+        let random = self.0.environment().random.clone();
+        let keys = self.0.environment().blocking(move || generate_signing_keys(&*random)).await.flatten();
+        let update = PoolUpdate::SigningKeys(Box::new(keys.ok_or("cannot generate a key")?));
+        let change = PoolChange::Update(id.clone(), Box::new(update));
+        change_catalog(&self.0, change.into()).await.map_err(|error| error.to_string())
+    }
+
+    async fn failed(&self, pool: &String, error: String, _: Duration) {
+        tracing::warn!(error, pool, "cannot give new keys to a cloned or restored user pool; will retry");
+    }
+}
+
+/// Returns the pool once it has signing keys. Fails with status 500 if [`KeyGeneration`] does not reach it in time.
+pub(crate) async fn wait(cognito: &Cognito, pool: &Arc<UserPool>) -> Answer<Arc<UserPool>> {
+    if pool.has_signing_keys() {
+        return Ok(pool.clone());
+    }
+    let find =
+        |catalog: &Catalog| catalog.section::<UserPools>().get(&pool.id).filter(|it| it.has_signing_keys()).cloned();
+    let tables = &cognito.items.tables;
+    tables.wait_until_catalog(&|catalog| find(catalog).is_some(), cognito.deadline()).await;
+    find(&tables.catalog()).ok_or_else(|| unavailable("a cloned or restored user pool has no new keys yet"))
 }
 
 /// Returns a JWT. It takes about a millisecond.

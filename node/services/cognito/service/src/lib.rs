@@ -19,10 +19,15 @@ pub mod public;
 mod secrets;
 mod sessions;
 mod srp;
+mod status;
 mod store;
+#[cfg(test)]
+mod tests;
 mod threads;
 mod tokens;
 mod triggers;
+
+pub use srp::PRIME as SRP_PRIME;
 
 use api::{Answer, generated::errors};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
@@ -38,8 +43,8 @@ use std::{sync::Arc, time::Duration};
 
 /// The timeout of one access to the catalog or a table. It is long enough for the election of a leader.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit on requests that wait for the mail server or a trigger. It is below the limit on all unsigned requests, so
-/// that one pool's slow calls leave room for the other pools.
+/// The limit on requests that wait for the mail server or a trigger. It is below the limit on unsigned requests, so
+/// that a pool's slow calls leave room for its other requests.
 const OUTSIDE_CALLS_MAX: usize = 64;
 
 stator_environment::metrics! {
@@ -48,7 +53,7 @@ stator_environment::metrics! {
         sign_ins: Counter => "Sessions that were started",
         wrong_passwords: Counter => "Sign-ins of existing users with a wrong password",
         refreshes: Counter => "Refresh tokens that were exchanged for new tokens",
-        throttles: Counter => "Requests that were refused because too many waited for cryptography, mail or triggers",
+        throttles: Counter => "Requests that were refused because too many of their user pool were in progress",
         trigger_failures: Counter => "Lambda triggers that could not be invoked or did not respond in time",
     }
 }
@@ -73,7 +78,9 @@ pub struct Cognito {
     mailer: Arc<Mailer>,
     issuer_url: Option<String>,
     addresses: public::AddressLimits,
+    unsigned_requests: FairPool,
     outside_calls: FairPool,
+    trigger_failures: status::TriggerFailures,
     threads: threads::Threads,
     metrics: Metrics,
 }
@@ -84,8 +91,19 @@ impl Cognito {
         let Dependencies { environment, items, functions, mailer, issuer_url, addresses } = dependencies;
         let metrics = Metrics::new(registry);
         let threads = threads::Threads::new(environment.clone(), metrics.throttles.clone());
-        let outside_calls = FairPool::new(OUTSIDE_CALLS_MAX);
-        Cognito { environment, items, functions, mailer, issuer_url, addresses, outside_calls, threads, metrics }
+        Cognito {
+            environment,
+            items,
+            functions,
+            mailer,
+            issuer_url,
+            addresses,
+            unsigned_requests: FairPool::new(public::REQUESTS_MAX),
+            outside_calls: FairPool::new(OUTSIDE_CALLS_MAX),
+            trigger_failures: Default::default(),
+            threads,
+            metrics,
+        }
     }
 
     /// Returns the `iss` of a pool's tokens.
@@ -111,7 +129,7 @@ impl Cognito {
     /// # Errors
     /// `TooManyRequestsException` if too many requests of the pool wait for a thread.
     pub async fn sign_access_token(&self, pool: &Arc<UserPool>, claims: Map<String, Value>) -> Answer<String> {
-        let keys = pool.keys.clone();
+        let keys = keys::wait(self, pool).await?.keys.clone();
         self.threads.run(&pool.id, move || keys::sign(&keys.access_token, claims)).await?
     }
 
@@ -138,9 +156,10 @@ impl Cognito {
     }
 }
 
-/// Starts the controller that deletes the users of deleted pools.
+/// Starts the controllers that delete the users of deleted pools, and give keys to cloned and restored ones.
 pub fn start_jobs(jobs: &Jobs) {
     jobs.run_controller(deletion::PoolDeletion(jobs.node.clone()));
+    jobs.run_controller(keys::KeyGeneration(jobs.node.clone()));
 }
 
 /// Logs a failure of the cluster, and returns an error after which clients keep their tokens. The reason is left out of

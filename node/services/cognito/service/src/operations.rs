@@ -11,6 +11,7 @@ pub mod sign_up;
 use crate::{
     Cognito,
     api::{Answer, not_authorized, refused, user_not_found},
+    public::{Admission, Network},
     secrets, store,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -18,6 +19,7 @@ use stator_cognito_model::{
     state::{AppClient, PoolRefusal, UserPool, UserPools},
     users::User,
 };
+use stator_environment::Share;
 use stator_item::Lineage;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -30,6 +32,8 @@ pub(crate) struct Request<'a> {
     pub cognito: &'a Cognito,
     /// The chain of requests that led to this one, so that a trigger which causes itself is stopped.
     pub lineage: Lineage,
+    /// `None` also for an administrator's request.
+    pub network: Network,
 }
 
 /// A request to one pool.
@@ -44,18 +48,32 @@ pub(crate) struct Context<'a> {
     pub metadata: Metadata,
     /// `ForceAliasCreation`: a verified address is taken from the user who has it.
     pub forces_alias: bool,
+    /// Held by an unsigned request until it ends.
+    _admission: Option<Arc<Admission>>,
+    /// See [`Context::with_outside_call`].
+    outside_call: Option<Arc<Share>>,
 }
 
 impl<'a> Request<'a> {
     pub fn in_pool(self, pool: Arc<UserPool>) -> Context<'a> {
-        let Request { cognito, lineage } = self;
-        Context { cognito, lineage, pool, client: None, metadata: None, forces_alias: false }
+        let Request { cognito, lineage, .. } = self;
+        Context {
+            cognito,
+            lineage,
+            pool,
+            client: None,
+            metadata: None,
+            forces_alias: false,
+            _admission: None,
+            outside_call: None,
+        }
     }
 
     async fn find_client(self, id: &str) -> Answer<Option<(Context<'a>, Arc<AppClient>)>> {
         let look_up = |pools: &UserPools| pools.client(id).map(|(pool, client)| (pool.clone(), client.clone()));
-        let found = self.cognito.find(look_up).await?;
-        Ok(found.map(|(pool, client)| (Context { client: Some(client.clone()), ..self.in_pool(pool) }, client)))
+        let Some((pool, client)) = self.cognito.find_unsigned(self.network, look_up).await? else { return Ok(None) };
+        let admission = Some(Arc::new(self.cognito.admit(&pool.id, self.network)?));
+        Ok(Some((Context { client: Some(client.clone()), _admission: admission, ..self.in_pool(pool) }, client)))
     }
 
     /// Finds a client and its pool. The caller must check the client's secret.
@@ -72,6 +90,20 @@ impl Context<'_> {
 
     pub fn hides_user_existence(&self) -> bool {
         self.client.as_ref().is_some_and(|client| client.settings.hides_user_existence)
+    }
+
+    /// Returns a context whose mail and triggers are not throttled, or fails with `TooManyRequestsException`. Get it
+    /// before a change that one of them must follow, because a retry of the request would skip them.
+    pub fn with_outside_call(&self, is_needed: bool) -> Answer<Self> {
+        let mut cx = self.clone();
+        if is_needed && cx.outside_call.is_none() {
+            cx.outside_call = Some(Arc::new(cx.cognito.admit_outside_call(&cx.pool)?));
+        }
+        Ok(cx)
+    }
+
+    fn with_post_confirmation(&self) -> Answer<Self> {
+        self.with_outside_call(self.pool.settings.triggers.post_confirmation.is_some())
     }
 
     /// Returns the user with this username or alias, or fails with `UserNotFoundException`.

@@ -6,6 +6,7 @@ mod limits;
 mod oauth;
 
 pub use limits::{AddressLimits, ClientAddress};
+pub(crate) use limits::{Admission, Network, REQUESTS_MAX};
 pub use oauth::{OAuthApi, fuzz_token_request};
 
 use crate::{Cognito, handler::CognitoApi};

@@ -22,11 +22,10 @@ use stator_cognito_model::{
     users::User,
 };
 use stator_item::Uuid;
+use stator_mutants::Mutant;
 
 /// The longest life of an access token, which may be issued just before the refresh token expires.
 const ACCESS_TOKEN_MS_MAX: u64 = 86_400_000;
-/// How long a replaced token stays valid if the rotation's request fails, so that its retry succeeds.
-const RETRY_MS: u64 = 600_000;
 
 stator_format::first_version!(1, Session => "session of a user");
 
@@ -98,7 +97,10 @@ pub(crate) async fn start(
 async fn find(cx: &Context<'_>, token: &str) -> Answer<Option<(Row<Session>, Session)>> {
     let id = URL_SAFE_NO_PAD.decode(token).ok().and_then(|bytes| bytes.first_chunk().copied().map(u128::from_be_bytes));
     let Some(id) = id else { return Ok(None) };
-    let (row, given) = (Row::<Session>::read(cx, SESSIONS, key(Uuid(id))).await?, digest(cx, token));
+    let (row, given) = match Row::<Session>::read(cx, SESSIONS, key(Uuid(id))).await {
+        Err(_) if stator_mutants::is(Mutant::UnreadableSessionIsMissing) => return Ok(None),
+        row => (row?, digest(cx, token)),
+    };
     let has_token = |session: &Session| {
         let is_previous = session.previous.is_some_and(|(previous, _)| secrets::is_equal(previous, given));
         is_previous || secrets::is_equal(session.digest, given)
@@ -141,7 +143,8 @@ pub(crate) async fn refresh(
         let grace_s = client.settings.rotation_grace_s();
         if let Some(grace_s) = grace_s {
             let previous = |end_ms| Some((digest(cx, token), end_ms));
-            let rotated = Session { digest: digest(cx, &next), previous: previous(cx.now_ms() + RETRY_MS), ..session };
+            // If this request fails, the client has only the replaced token, however long the outage lasts.
+            let rotated = Session { digest: digest(cx, &next), previous: previous(session.expires_ms), ..session };
             if is_current && !write(cx, &mut row, rotated.clone()).await? {
                 store::pause(cx, deadline).await?;
                 continue;
@@ -180,7 +183,8 @@ pub(crate) fn client_id_of(token: &str) -> Option<String> {
 
 /// Returns the user of an access token. Fails with `NotAuthorizedException` unless it is valid for the context's pool.
 pub(crate) async fn authenticate(cx: &Context<'_>, token: &str) -> Answer<User> {
-    let claims = keys::unverified_claims(token).filter(|_| keys::is_signed(&cx.pool.keys.access_token, token));
+    let pool = keys::wait(cx.cognito, &cx.pool).await?;
+    let claims = keys::unverified_claims(token).filter(|_| keys::is_signed(&pool.keys.access_token, token));
     let claims = claims.ok_or_else(|| not_authorized("Invalid Access Token"))?;
     if claims["exp"].as_u64().is_none_or(|expires_s| cx.now_ms() / 1_000 >= expires_s) {
         return Err(not_authorized("Access Token has expired"));
@@ -190,4 +194,28 @@ pub(crate) async fn authenticate(cx: &Context<'_>, token: &str) -> Answer<User> 
     let origin_jti = origin_jti.ok_or_else(|| not_authorized("Access Token does not have required scopes"))?;
     let session = Row::<Session>::read(cx, SESSIONS, key(origin_jti)).await?.record;
     user_of(cx, &session.ok_or_else(|| not_authorized("Access Token has been revoked"))?, "Access").await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encodings_of_a_session_and_its_refresh_token_are_stable() {
+        let session = Session {
+            id: 2,
+            started_ms: 3,
+            expires_ms: 4,
+            client_id: "c".into(),
+            username: "u".into(),
+            sub: "s".into(),
+            sign_outs: 5,
+            digest: [6; 32],
+            previous: Some(([7; 32], 8)),
+        };
+        let bytes = [&[1, 2, 3, 4, 1, b'c', 1, b'u', 1, b's', 5][..], &[6; 32], &[1], &[7; 32], &[8]];
+        assert_eq!(stator_format::encode(&session, 0), bytes.concat());
+        assert_eq!(key(Uuid(1)), "s/00000000-0000-0000-0000-000000000001");
+        assert_eq!(token_text(1, [2; 32]), "AAAAAAAAAAAAAAAAAAAAAQICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgIC");
+    }
 }

@@ -20,6 +20,7 @@ use stator_cognito_model::{
 use stator_expression::{Comparator, Condition, Operand, Path, RangeCondition, Test};
 use stator_format::Record;
 use stator_item::{Item, Number, TableId, Value};
+use stator_mutants::Mutant;
 use std::{collections::BTreeSet, time::Duration};
 
 /// The time to live of the item that stands for a user who is being created.
@@ -90,11 +91,16 @@ impl<T: Record> Row<T> {
     }
 }
 
+/// Returns the error for a request that concurrent changes have prevented. Clients retry after it.
+pub(crate) fn conflict() -> ErrorResponse {
+    errors::TOO_MANY_REQUESTS.response("Too many requests change this user at once: try again.")
+}
+
 /// Waits before the next attempt after a conflict. Fails once `deadline` has passed.
 pub(crate) async fn pause(cx: &Context<'_>, deadline: Deadline) -> Answer<()> {
     let environment = &cx.cognito.environment;
     if environment.clock.elapsed() >= deadline.0 {
-        return Err(errors::TOO_MANY_REQUESTS.response("Too many requests change this user at once: try again."));
+        return Err(conflict());
     }
     environment.sleep(Duration::from_millis(environment.random.next_u64() % RETRY_DELAY_MS_MAX)).await;
     Ok(())
@@ -176,7 +182,10 @@ pub(crate) async fn update<T>(
         let row = read_user(cx, &user.username).await?;
         let mut changed = row.record.clone().filter(|stored| stored.sub == user.sub).ok_or_else(user_not_found)?;
         let output = edit(&mut changed)?;
-        if row.record.as_ref() == Some(&changed) || replace(cx, row, Some(&changed)).await? {
+        if replace(cx, row, Some(&changed)).await? {
+            return Ok((changed, output));
+        }
+        if stator_mutants::is(Mutant::IgnoreFailedSignOut) && changed.sign_outs != user.sign_outs {
             return Ok((changed, output));
         }
         pause(cx, deadline).await?;
@@ -239,7 +248,7 @@ async fn claim(cx: &Context<'_>, alias: &str, username: &str, is_new_user: bool)
             }
         }
         // The new version fails any write of the previous user that relies on the old claim.
-        if row.exists() && !write_user(cx, &mut row).await? {
+        if row.exists() && !stator_mutants::is(Mutant::ClaimAliasWithoutFencing) && !write_user(cx, &mut row).await? {
             return Ok(false);
         }
     }
@@ -265,4 +274,15 @@ pub(crate) async fn page(cx: &Context<'_>, from: &str, items_max: u64) -> Answer
     let next = page.stopped.and(last).map(|last| format!("{last} "));
     let users = page.items.iter().filter_map(|item| record_of(item).transpose());
     Ok((users.collect::<Result<_, _>>().map_err(unavailable)?, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encoding_of_a_counter_is_stable() {
+        let Counter(count) = stator_format::decode(&[1, 20, 3]).unwrap();
+        assert_eq!([count.get(19), count.get(20)], [3, 0]);
+    }
 }

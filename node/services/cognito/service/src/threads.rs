@@ -8,14 +8,13 @@ use crate::{
     unavailable,
 };
 use prometheus_client::metrics::counter::Counter;
-use stator_environment::{Environment, FairPool, Holder, os};
+use stator_environment::{Environment, FairPool, Holder};
 use std::{thread, time::Duration};
 use tokio::sync::oneshot;
 
 /// The most jobs that wait or run. One user pool gets at most half.
 const JOBS_MAX: usize = 512;
 const WAIT_MAX: Duration = Duration::from_secs(5);
-const NICE: i32 = 10;
 
 pub(crate) struct Threads {
     environment: Environment,
@@ -45,11 +44,9 @@ impl Threads {
         let (sender, result) = oneshot::channel();
         let work = move || {
             let _shares = (admitted, running);
-            // This fails only if the priority is already lower.
-            let _ = os::set_thread_nice(NICE);
             drop(sender.send(job()));
         };
-        thread::Builder::new().name("user-pools".to_owned()).spawn(work).map_err(unavailable)?;
+        self.environment.tasks.spawn_low_priority("user-pools", Box::new(work)).map_err(unavailable)?;
         result.await.map_err(unavailable)
     }
 }

@@ -68,7 +68,7 @@ pub(crate) async fn issue(
     access.extend(own.map(|(name, value)| (name.to_owned(), Value::String(value))));
     customize(&mut id, for_id);
     customize(&mut access, for_access);
-    let keys = cx.pool.keys.clone();
+    let keys = keys::wait(cx.cognito, &cx.pool).await?.keys.clone();
     let sign = move || (keys::sign(&keys.id_token, id), keys::sign(&keys.access_token, access));
     let (id_token, access_token) = cx.cognito.threads.run(&cx.pool.id, sign).await?;
     Ok(AuthenticationResultType {

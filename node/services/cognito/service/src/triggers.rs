@@ -42,7 +42,7 @@ impl<'a> Event<'a> {
     /// Invokes the function, and returns the member `response` of its result. That is null if there is no function.
     pub async fn invoke(self, cx: &Context<'_>, function: &Option<String>) -> Answer<Value> {
         let Some(function) = function else { return Ok(Value::Null) };
-        let _admitted = cx.cognito.admit_outside_call(&cx.pool)?;
+        let _admitted = cx.with_outside_call(true)?;
         let name = self.source.split('_').next().unwrap_or_default();
         let name = if name == "TokenGeneration" { "PreTokenGeneration" } else { name };
         let catalog = cx.cognito.items.tables.catalog();
@@ -50,6 +50,7 @@ impl<'a> Event<'a> {
         let owner = owner.ok_or_else(|| unavailable("the cluster has no identity"))?;
         let outcome = call(cx, &owner, function, self.json(cx, &owner)).await.map_err(|(summary, reason)| {
             cx.cognito.metrics.trigger_failures.inc();
+            cx.cognito.record_trigger_failure(&cx.pool.id, name, &reason);
             tracing::warn!(pool = cx.pool.id, function, reason, "cannot invoke the trigger of a user pool");
             errors::UNEXPECTED_LAMBDA.response(format!("{name} invocation failed due to error {summary}."))
         })?;

@@ -1,4 +1,4 @@
-//! The user pools in a snapshot. A restore keeps their ids and keys, without which their users' rows are useless.
+//! The user pools in a snapshot. A restore keeps their ids and secrets, without which their users' rows are useless.
 
 use serde::{Deserialize, Serialize};
 use stator_catalog::{Catalog, section::Step};
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 /// The user pools of a cluster, with their clients and groups.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PoolResources {
     pools: Vec<Arc<UserPool>>,
     /// The pools that were left out, because the archive has no key.
@@ -26,15 +27,20 @@ impl PoolResources {
         self.omitted.extend(self.pools.drain(..).map(|pool| format!("user pool {}", pool.id)));
     }
 
-    /// Returns the pools that the catalog lacks. No client's pool has the id of one, because ids are random.
+    /// Returns the pools that the catalog lacks. No client's pool has the id of one, because ids are random. A pool that
+    /// is being deleted is left out, because that would delete some of its restored users.
     pub(crate) fn missing<'a>(&'a self, catalog: &Catalog) -> Vec<&'a Arc<UserPool>> {
-        self.pools.iter().filter(|pool| catalog.section::<UserPools>().get(&pool.id).is_none()).collect()
+        let existing = catalog.section::<UserPools>();
+        self.pools
+            .iter()
+            .filter(|pool| existing.get(&pool.id).is_none() && !existing.deleted.contains(&pool.id))
+            .collect()
     }
 
     pub(crate) fn steps(&self, catalog: &Catalog) -> Vec<Step> {
         let step = |pool: &Arc<UserPool>| Step {
             resource: format!("user pool {}", pool.id),
-            change: Some(PoolChange::Create(pool.clone()).into()),
+            change: Some(PoolChange::Create(Arc::new(pool.for_new_cluster())).into()),
         };
         self.missing(catalog).into_iter().map(step).collect()
     }
@@ -43,7 +49,7 @@ impl PoolResources {
         let ids = self.pools.iter().map(|pool| pool.id.as_str());
         let ids = Vec::from_iter(ids.filter(|id| catalog.section::<UserPools>().get(id).is_some())).join(", ");
         (!ids.is_empty()).then(|| {
-            format!("the restored user pools have their old ids and keys, and all users are signed out: {ids}")
+            format!("the restored user pools have their old ids and new keys, and all users are signed out: {ids}")
         })
     }
 }

@@ -1,8 +1,8 @@
 //! The changes of user pools.
 
 use super::{
-    AppClient, AttributeSchema, ClientSettings, Group, GroupSettings, PoolSettings, ResourceServer, UserPool,
-    UserPools, pool_arn,
+    AppClient, AttributeSchema, ClientSettings, Group, GroupSettings, PoolSettings, ResourceServer, SigningKey,
+    UserPool, UserPools, pool_arn,
 };
 use serde::{Deserialize, Serialize};
 use stator_aws::{
@@ -12,7 +12,7 @@ use stator_aws::{
 use stator_catalog::{
     Catalog, CatalogRefusal, Change, Outcome, Stamp,
     deleted_secrets::Secrets,
-    section::{Backup, ListedResource, Section, Unused},
+    section::{Backup, Event, ListedResource, Section, Unused},
 };
 use std::sync::Arc;
 
@@ -56,6 +56,8 @@ pub enum PoolUpdate {
     DeleteResourceServer(String),
     CreateDomain(String),
     DeleteDomain(String),
+    /// Sets the keys for ID tokens and for access tokens, unless the pool has them.
+    SigningKeys(Box<[SigningKey; 2]>),
 }
 
 /// The reason why a change was refused. The texts are the API's error messages.
@@ -93,7 +95,7 @@ impl UserPools {
     fn change(&mut self, change: PoolChange, now_ms: u64) -> Result<(), PoolRefusal> {
         let pool = match change {
             PoolChange::Create(pool) => {
-                if self.get(&pool.id).is_some_and(|existing| existing.keys == pool.keys) {
+                if self.get(&pool.id).is_some_and(|existing| existing.keys.secret == pool.keys.secret) {
                     return Ok(());
                 }
                 let is_free = self.get(&pool.id).is_none() && !self.deleted.contains(&pool.id);
@@ -197,6 +199,11 @@ impl UserPool {
             PoolUpdate::DeleteDomain(domain) => {
                 require(self.domain.take() == Some(domain), "No such domain or user pool exists.")?;
             }
+            PoolUpdate::SigningKeys(_) if self.has_signing_keys() => {}
+            PoolUpdate::SigningKeys(new) => {
+                let keys = Arc::make_mut(&mut self.keys);
+                [keys.id_token, keys.access_token] = *new;
+            }
         }
         Ok(())
     }
@@ -233,6 +240,13 @@ impl Section for UserPools {
         }
         *catalog.section_mut::<UserPools>() = pools;
         Ok(Outcome::Done)
+    }
+
+    fn on_event(catalog: &mut Catalog, event: Event<'_>) {
+        if let Event::Cloned(_) = event {
+            let pools = catalog.section_mut::<UserPools>().by_id.values_mut();
+            pools.for_each(|pool| *pool = Arc::new(pool.for_new_cluster()));
+        }
     }
 
     fn resources(&self, owner: &Owner) -> Vec<ListedResource> {

@@ -5,6 +5,7 @@ use stator_catalog::Secret;
 
 /// An application that signs users in, or gets tokens for itself.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AppClient {
     /// 26 random letters and digits.
     pub id: String,
@@ -16,6 +17,7 @@ pub struct AppClient {
 
 /// The settings that UpdateUserPoolClient replaces.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ClientSettings {
     pub name: String,
     pub access_token: Validity,
@@ -63,6 +65,7 @@ impl ClientSettings {
 
 /// The lifetime of a kind of token.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Validity {
     /// The lifetime in effect.
     pub seconds: u64,

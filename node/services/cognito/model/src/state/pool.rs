@@ -8,8 +8,10 @@ use stator_aws::tags::Tags;
 use stator_catalog::Secret;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// A user pool.
+/// A user pool. The field names of all types in it are an archive format. Unknown fields are refused, so that a restore
+/// never drops a setting of a later release.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct UserPool {
     /// `REGION_` and 12 random letters and digits. The ids of AWS have 9, so authorizers can tell them apart.
     pub id: String,
@@ -41,6 +43,18 @@ impl UserPool {
         format!("https://{prefix}cognito-idp.{region}.amazonaws.com/{}", self.id)
     }
 
+    /// Returns `false` from [`UserPool::for_new_cluster`] until the pool has got new keys.
+    pub fn has_signing_keys(&self) -> bool {
+        !self.keys.id_token.id.is_empty()
+    }
+
+    /// Returns the pool for a clone or a restore, which is without signing keys. Otherwise the original would accept
+    /// the copy's tokens, whatever users and groups the copy has got since.
+    pub fn for_new_cluster(&self) -> UserPool {
+        let keys = PoolKeys { secret: self.keys.secret.clone(), ..PoolKeys::default() };
+        UserPool { keys: Arc::new(keys), ..self.clone() }
+    }
+
     /// Returns the pool's public keys as a JWK Set (RFC 7517).
     pub fn jwks(&self) -> String {
         let keys = [&self.keys.id_token, &self.keys.access_token].map(|key| {
@@ -62,8 +76,9 @@ impl UserPool {
     }
 }
 
-/// The keys of a pool, which never change.
+/// The keys of a pool, which never change within a cluster.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PoolKeys {
     pub id_token: SigningKey,
     pub access_token: SigningKey,
@@ -73,6 +88,7 @@ pub struct PoolKeys {
 
 /// An RSA key of 2,048 bits with the exponent 65,537.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SigningKey {
     /// The `kid` of tokens.
     pub id: String,
@@ -84,6 +100,7 @@ pub struct SigningKey {
 
 /// The names with which users sign in. They cannot be changed.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SignInNames {
     /// `UsernameAttributes`: users sign up with their email address, and their username is their `sub`.
     pub email_is_username: bool,
@@ -97,6 +114,7 @@ pub struct SignInNames {
 
 /// The definition of an attribute.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AttributeSchema {
     pub name: String,
     /// `String`, `Number`, `DateTime` or `Boolean`.
@@ -111,6 +129,7 @@ pub struct AttributeSchema {
 
 /// The settings that UpdateUserPool replaces.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PoolSettings {
     pub name: String,
     pub password_policy: PasswordPolicy,
@@ -136,6 +155,7 @@ pub struct PoolSettings {
 
 /// The text of an email. `None` stands for the default.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct EmailTemplate {
     pub subject: Option<String>,
     /// HTML with the placeholders `{####}` and `{username}`.
@@ -144,6 +164,7 @@ pub struct EmailTemplate {
 
 /// The rules for new passwords.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PasswordPolicy {
     /// In characters.
     pub minimum_length: u64,
@@ -157,6 +178,7 @@ pub struct PasswordPolicy {
 
 /// The ARNs of a pool's Lambda triggers.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Triggers {
     pub pre_sign_up: Option<String>,
     pub post_confirmation: Option<String>,
@@ -170,6 +192,7 @@ pub struct Triggers {
 
 /// A group of users.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Group {
     /// Distinguishes the group from earlier ones with its name. Users refer to it.
     pub id: u64,
@@ -180,6 +203,7 @@ pub struct Group {
 
 /// The settings of a group. UpdateGroup keeps those that are `None`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct GroupSettings {
     pub description: Option<String>,
     pub role_arn: Option<String>,
@@ -189,6 +213,7 @@ pub struct GroupSettings {
 
 /// An API that defines OAuth scopes.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ResourceServer {
     pub name: String,
     /// The descriptions of the scopes, by name.

@@ -86,7 +86,8 @@ impl<'a> Control<'a> {
             | UpdateResourceServer
             | DeleteResourceServer => self.answer_servers(permit).await,
             operation => {
-                let request = Request { cognito: self.cognito.get(permit.allowed), lineage: self.call.lineage() };
+                let (cognito, lineage) = (self.cognito.get(permit.allowed), self.call.lineage());
+                let request = Request { cognito, lineage, network: None };
                 answer_admin(request.in_pool(permit.pool.clone()), operation, self.body).await
             }
         }

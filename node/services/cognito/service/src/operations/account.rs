@@ -31,25 +31,26 @@ pub(crate) async fn get(request: Request<'_>, input: GetUserRequest) -> Answer<G
 }
 
 /// Changes attributes, of which an empty one is deleted. Sends a code to a new address that is to be verified.
-pub(super) async fn change_attributes(
+pub(crate) async fn change_attributes(
     cx: &Context<'_>,
     user: &User,
     given: Attributes,
     writer: Writer<'_>,
 ) -> Answer<Option<CodeDeliveryDetailsType>> {
-    let is_admin = matches!(writer, Writer::Admin);
-    if !is_admin && cx.pool.settings.verifies_email {
-        let new = attributes::set(&cx.pool, &mut user.clone(), &given, writer, false)?;
-        codes::count_recipient(cx, new.as_deref()).await?;
-    }
+    let set = |user: &mut User| {
+        let unverified = attributes::set(&cx.pool, user, &given, writer, false);
+        unverified.map(|email| email.filter(|_| cx.pool.settings.verifies_email))
+    };
+    let counted = set(&mut user.clone())?;
+    let cx = &cx.with_outside_call(counted.is_some())?;
+    codes::count_recipient(cx, counted.as_deref()).await?;
     let change = |user: &mut User| {
-        if is_admin {
-            codes::reset_limits(user);
+        let unverified = set(user)?;
+        if unverified.is_some() && unverified != counted {
+            return Err(store::conflict());
         }
-        let unverified = attributes::set(&cx.pool, user, &given, writer, false)?;
         user.modified_ms = cx.now_ms();
         let purpose = if user.status == Status::Unconfirmed { Purpose::ConfirmSignUp } else { Purpose::VerifyEmail };
-        let unverified = unverified.filter(|_| cx.pool.settings.verifies_email);
         unverified.map(|email| codes::add(cx, user, purpose, email)).transpose()
     };
     let (_, code) = store::update(cx, user, change).await?;
@@ -92,9 +93,10 @@ pub(crate) async fn send_code(
 ) -> Answer<GetUserAttributeVerificationCodeResponse> {
     let (cx, _, user) = &authenticate(request, &input.access_token).await?;
     check_is_email(&input.attribute_name)?;
-    codes::count_recipient(cx, email_to_verify(user)).await?;
+    let counted = email_to_verify(user).ok_or_else(|| invalid("The user has no email address."))?;
+    codes::count_recipient(cx, Some(counted)).await?;
     let add = |user: &mut User| {
-        let email = email_to_verify(user).ok_or_else(|| invalid("The user has no email address."))?.to_owned();
+        let email = email_to_verify(user).filter(|email| *email == counted).ok_or_else(store::conflict)?.to_owned();
         codes::add(cx, user, Purpose::VerifyEmail, email)
     };
     let details = store::update(cx, user, add).await?.1.send(cx).await?;
@@ -111,7 +113,7 @@ pub(crate) async fn verify_attribute(request: Request<'_>, input: VerifyUserAttr
         user.modified_ms = cx.now_ms();
         Ok(true)
     };
-    if store::update(cx, user, verify).await?.1 { Ok(()) } else { Err(codes::mismatch()) }
+    codes::attempt(cx, user, verify).await.map(drop)
 }
 
 pub(crate) async fn change_password(request: Request<'_>, input: ChangePasswordRequest) -> Answer<()> {

@@ -49,6 +49,7 @@ pub(crate) async fn create(cx: Context<'_>, input: AdminCreateUserRequest) -> An
     }
     let temporary_password = temporary_password.unwrap_or_else(|| passwords::generate(cx));
     let password = passwords::temporary(cx, &user.username, &temporary_password).await?;
+    let cx = &cx.with_outside_call(is_sent && user.email().is_some())?;
     if action == Some("RESEND") {
         let renew = |user: &mut User| {
             if user.status != Status::ForceChangePassword {
@@ -115,7 +116,7 @@ pub(crate) async fn reset_password(cx: Context<'_>, input: AdminResetUserPasswor
 }
 
 pub(crate) async fn confirm(cx: Context<'_>, input: AdminConfirmSignUpRequest) -> Answer<()> {
-    let cx = &Context { metadata: input.client_metadata, ..cx };
+    let cx = &Context { metadata: input.client_metadata, ..cx }.with_post_confirmation()?;
     let confirm = |user: &mut User| sign_up::check_unconfirmed(user).map(|()| user.status = Status::Confirmed);
     let (user, ()) = change(cx, &input.username, confirm).await?;
     sign_up::post_confirmation(cx, &user).await

@@ -7,7 +7,7 @@ use crate::{
 };
 use stator_aws::ErrorResponse;
 use stator_catalog::Secret;
-use stator_cognito_model::users::{Password, Purpose, Status, User};
+use stator_cognito_model::users::{Password, Purpose, Status, User, is_in_future};
 
 /// The failure that starts a lockout of one second. Each further one doubles it. Source: Amazon Cognito Developer
 /// Guide, "Lockout behavior for failed sign-in attempts".
@@ -88,6 +88,9 @@ fn lockout_ms(failures: u32) -> u64 {
 /// outcome is revealed only after the write, so that concurrent guesses cannot evade the lockout.
 pub(super) async fn record_attempt(cx: &Context<'_>, user: &User, is_correct: bool) -> Answer<User> {
     let record = |current: &mut User| {
+        if is_in_future(current.last_failure_ms, cx.now_ms()) {
+            current.failures = 0;
+        }
         let (now_ms, end_ms) = (cx.now_ms(), current.last_failure_ms + lockout_ms(current.failures));
         if current.failures >= FIRST_LOCKING_FAILURE && now_ms < end_ms {
             return Err(not_authorized("Password attempts exceeded"));

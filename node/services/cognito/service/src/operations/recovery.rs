@@ -48,21 +48,20 @@ pub(crate) async fn confirm(request: Request<'_>, input: ConfirmForgotPasswordRe
     let user = cx.report_missing(store::find(cx, &input.username).await?)?;
     let password = passwords::permanent(cx, user.as_ref().map_or("", |user| &user.username), &input.password).await?;
     let reset = |user: &mut User| {
-        let Some(email) = codes::redeem(cx, user, Purpose::ResetPassword, &input.confirmation_code)? else {
+        if !cx.hides_user_existence() {
+            check_enabled(user)?;
+        }
+        let email = codes::redeem(cx, user, Purpose::ResetPassword, &input.confirmation_code)?;
+        if email.is_none() || email != recovery_email(user).ok() {
             return Ok(false);
-        };
-        if recovery_email(user)? != email {
-            return Err(codes::mismatch());
         }
         passwords::set(cx, user, &password);
         // Whoever knew the old password must lose access.
         user.sign_outs += 1;
         Ok(true)
     };
-    let (user, is_correct) = store::update(cx, &user.ok_or_else(codes::mismatch)?, reset).await?;
-    if !is_correct {
-        return Err(codes::mismatch());
-    }
+    let cx = &cx.with_post_confirmation()?;
+    let user = codes::attempt(cx, &user.ok_or_else(codes::mismatch)?, reset).await?;
     let event = Event::about("PostConfirmation_ConfirmForgotPassword", &user);
     event.invoke(cx, &cx.pool.settings.triggers.post_confirmation).await.map(drop)
 }

@@ -24,6 +24,7 @@ use stator_cognito_model::{
     users::{Attributes, Status, User},
 };
 use stator_item::Uuid;
+use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc};
 
 const PASSWORD_VERIFIER: &str = "PASSWORD_VERIFIER";
@@ -217,14 +218,18 @@ impl<'a> SignIn<'a> {
         Ok(challenge)
     }
 
-    /// Returns a user whose id and salt stand in for those of a missing one. They are the same in every call.
+    /// Returns a user whose id and salt stand in for those of a missing one. As for a real user, they are the same in
+    /// every call, also in one that names the user by that id.
     fn simulated_user(&self, name: &str) -> User {
-        let (pool, mut user) = (&self.cx.pool, User::default());
-        let name = pool.names.normalize(name);
-        let derived = |label| *secrets::digest(pool, label, name.as_bytes()).first_chunk().unwrap_or(&[0; 16]);
-        user.password.salt = passwords::as_salt(derived("simulated salt"));
-        let id = Uuid::random(u128::from_be_bytes(derived("simulated id"))).to_string();
-        User { username: if pool.names.email_is_username { id } else { name.clone() }, ..user }
+        let (pool, names) = (&self.cx.pool, self.cx.pool.names);
+        let derived =
+            |label, name: &str| *secrets::digest(pool, label, name.as_bytes()).first_chunk().unwrap_or(&[0; 16]);
+        let mut user = User { username: names.normalize(name), ..User::default() };
+        if (names.email_is_username || names.email_is_alias) && attributes::is_email(name) {
+            user.username = Uuid::random(u128::from_be_bytes(derived("simulated id", &user.username))).to_string();
+        }
+        user.password.salt = passwords::as_salt(derived("simulated salt", &user.username));
+        user
     }
 
     async fn start_srp(&self, name: &str) -> Answer<InitiateAuthResponse> {
@@ -269,7 +274,9 @@ impl<'a> SignIn<'a> {
         let expected = secrets::hmac(&key, &[&srp::identity(&cx.pool.id, &username), &block, timestamp.as_bytes()]);
         let id = hex::encode(secrets::digest(&cx.pool, "used challenge", &private));
         let mut used = Row::<Challenge>::absent(SESSIONS, format!("c/{id}"));
-        if !used.write(cx, Some(expires_ms + USED_CHALLENGE_MS)).await? {
+        if !used.write(cx, Some(expires_ms + USED_CHALLENGE_MS)).await?
+            && !stator_mutants::is(Mutant::AcceptUsedChallenge)
+        {
             return Err(invalid_session());
         }
         let (user, is_correct) = (user.ok_or_else(passwords::incorrect)?, secrets::is_equal(expected, given));
@@ -319,7 +326,11 @@ impl<'a> SignIn<'a> {
             if (user.password.salt, user.sign_outs, user.status) != expected {
                 return Err(invalid_session());
             }
-            attributes::set(&cx.pool, user, &given, Writer::User(&self.client), false)?;
+            let unverified = attributes::set(&cx.pool, user, &given, Writer::User(&self.client), false)?;
+            // The pool has kept the verified address, and this challenge sends no code to the new one.
+            if unverified.is_some() && unverified.as_deref() != user.email() {
+                return Err(not_authorized("Cannot modify an already provided email"));
+            }
             attributes::check_required(&cx.pool, user)?;
             passwords::set(cx, user, &password);
             Ok(())
@@ -333,5 +344,18 @@ impl<'a> SignIn<'a> {
         event.request["newDeviceUsed"] = json!(false);
         event.invoke(&self.cx, &self.cx.pool.settings.triggers.post_authentication).await?;
         sessions::start(&self.cx, &self.client, user, source).await.map(with_tokens)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encoding_of_a_challenge_is_stable() {
+        let (client_id, username, exchange) = ("c".into(), "u".into(), Some(([5; 32], vec![6], vec![7])));
+        let challenge = Challenge { client_id, username, salt: [2; 16], sign_outs: 3, expires_ms: 4, exchange };
+        let bytes = [&[1, 1, b'c', 1, b'u'][..], &[2; 16], &[3, 4, 1], &[5; 32], &[1, 6, 1, 7]];
+        assert_eq!(stator_format::encode(&challenge, 0), bytes.concat());
     }
 }

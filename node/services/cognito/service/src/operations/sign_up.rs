@@ -8,7 +8,9 @@ use crate::{
         generated::*,
         invalid, is_name, not_authorized, require,
     },
-    codes, store,
+    codes,
+    public::Network,
+    secrets, store,
     triggers::Event,
 };
 use serde_json::{Value, json};
@@ -18,10 +20,20 @@ use stator_item::Uuid;
 // Anybody can sign up, and users do not expire, so these bound how fast a pool can fill the disk.
 const SIGN_UP_BYTES_MAX: usize = 4 << 10;
 const HOURLY_SIGN_UPS_MAX: u32 = 10_000;
+const HOURLY_SIGN_UPS_OF_ADDRESS_MAX: u32 = 200;
 /// The hourly limit is divided among counters, so that concurrent sign-ups seldom conflict.
 const SIGN_UP_COUNTERS: u8 = 8;
 
-async fn count_sign_up(cx: &Context<'_>) -> Answer<()> {
+async fn count_sign_up(cx: &Context<'_>, network: Network) -> Answer<()> {
+    if let Some(network) = network {
+        // Two bytes of the hash bound the number of counters, although a client may have billions of addresses.
+        let hash = secrets::digest(&cx.pool, "client address", network.to_string().as_bytes());
+        let name = format!("sign-ups-from/{}", hex::encode(&hash[..2]));
+        if !store::count(cx, &name, HOURLY_SIGN_UPS_OF_ADDRESS_MAX).await? {
+            let message = "Too many sign-ups have come from this IP address in this hour: try again later.";
+            return Err(errors::LIMIT_EXCEEDED.response(message));
+        }
+    }
     let [random] = cx.cognito.random::<1>();
     let name = format!("sign-ups/{}", random % SIGN_UP_COUNTERS);
     if store::count(cx, &name, HOURLY_SIGN_UPS_MAX / u32::from(SIGN_UP_COUNTERS)).await? {
@@ -99,8 +111,9 @@ pub(crate) async fn sign_up(request: Request<'_>, input: SignUpRequest) -> Answe
         user.status = Status::Confirmed;
     }
     let email = user.email().filter(|_| cx.pool.settings.verifies_email && !user_confirmed).map(str::to_owned);
+    let cx = &if user_confirmed { cx.with_post_confirmation()? } else { cx.with_outside_call(email.is_some())? };
+    count_sign_up(cx, request.network).await?;
     codes::count_recipient(cx, email.as_deref()).await?;
-    count_sign_up(cx).await?;
     let code = email.map(|email| codes::add(cx, &mut user, Purpose::ConfirmSignUp, email)).transpose()?;
     store::create(cx, &user).await?;
     if user_confirmed {
@@ -132,8 +145,8 @@ pub(crate) async fn confirm(request: Request<'_>, input: ConfirmSignUpRequest) -
         }
         Ok(is_correct)
     };
-    let (user, is_correct) = store::update(cx, &user, confirm).await?;
-    if is_correct { post_confirmation(cx, &user).await } else { Err(codes::mismatch()) }
+    let cx = &cx.with_post_confirmation()?;
+    post_confirmation(cx, &codes::attempt(cx, &user, confirm).await?).await
 }
 
 pub(crate) async fn resend_code(

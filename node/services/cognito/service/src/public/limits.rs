@@ -1,13 +1,21 @@
-//! Limits the unsigned requests of each client address, on the public listener and on the API port.
+//! Limits the unsigned requests of each client address and of each user pool, on the public listener and the API port.
 //!
 //! governor 0.10 does not fit: its keyed limiter grows with the number of addresses, which clients choose.
 
 use super::FromPublicListener;
+use crate::{
+    Cognito,
+    api::{Answer, generated::errors},
+};
 use http::HeaderMap;
+use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
+use stator_aws::ErrorResponse;
+use stator_cognito_model::state::UserPools;
 use stator_environment::{Environment, FairPool, Holder, Share};
 use stator_gateway::Call;
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     net::{IpAddr, Ipv6Addr},
     sync::atomic::{AtomicU64, Ordering},
@@ -21,7 +29,12 @@ const BURST: u64 = 250;
 /// The number of counters. Addresses with the same hash share one.
 const SLOTS: usize = 1 << 16;
 /// The limit on requests in progress. It leaves a part of the gateway's limit on unsigned requests to STS.
-const REQUESTS_MAX: usize = 96;
+pub(crate) const REQUESTS_MAX: usize = 96;
+
+/// A client's IPv4 address or IPv6 /64. It is `None` for the node's own functions and services, which act for many.
+pub(crate) type Network = Option<IpAddr>;
+/// A request's part of its pool's limit, and of its address's limit within the pool.
+pub(crate) type Admission = [Share; 2];
 
 stator_environment::metrics! {
     struct Metrics in "stator_user_pools" {
@@ -39,6 +52,8 @@ pub struct AddressLimits {
     client_address: ClientAddress,
     rates: Rates,
     requests: FairPool,
+    /// Divides each user pool's requests in progress among addresses. Idle pools are removed.
+    requests_by_pool: Mutex<BTreeMap<Holder, FairPool>>,
     metrics: Metrics,
 }
 
@@ -46,24 +61,65 @@ impl AddressLimits {
     /// Creates the limits and registers their metric. `client_address` is for requests on the API port.
     pub fn new(environment: Environment, client_address: ClientAddress, registry: &mut Registry) -> AddressLimits {
         let (rates, requests) = (Rates::new(environment.random.next_u128()), FairPool::new(REQUESTS_MAX));
-        AddressLimits { environment, client_address, rates, requests, metrics: Metrics::new(registry) }
+        let (requests_by_pool, metrics) = (Mutex::default(), Metrics::new(registry));
+        AddressLimits { environment, client_address, rates, requests, requests_by_pool, metrics }
     }
 
-    /// Counts a request until the result is dropped. Returns `None` if its address has reached a limit.
-    pub(crate) fn admit(&self, call: &Call<'_>) -> Option<Share> {
+    /// Counts a request until the share is dropped. Fails with `TooManyRequestsException` at a limit of its address.
+    pub(crate) fn admit(&self, call: &Call<'_>) -> Answer<(Network, Option<Share>)> {
         let is_public = call.head.extensions.get::<FromPublicListener>().is_some();
         let address = match call.peer.address {
-            Some(peer) if !is_public => Some((self.client_address)(&call.head.headers, peer.to_canonical())?),
+            Some(peer) if !is_public => {
+                Some((self.client_address)(&call.head.headers, peer.to_canonical()).ok_or_else(|| self.throttle())?)
+            }
             address => address,
         };
         // All functions reach the API port over loopback, and the node's own services have no address.
-        let network = address.map(network).filter(|network| is_public || !network.is_loopback());
-        let is_within_rate = network.is_none_or(|network| self.rates.take(network, self.environment.clock.elapsed()));
+        let Some(network) = address.map(network).filter(|network| is_public || !network.is_loopback()) else {
+            return Ok((None, None));
+        };
+        let is_within_rate = self.rates.take(network, self.environment.clock.elapsed());
         let share = is_within_rate.then(|| self.requests.try_take(Holder::of(&network), 1)).flatten();
-        if share.is_none() {
-            self.metrics.address_throttles.inc();
+        Ok((Some(network), Some(share.ok_or_else(|| self.throttle())?)))
+    }
+
+    fn admit_within_pool(&self, pool: Holder, network: Network) -> Answer<Share> {
+        let mut by_pool = self.requests_by_pool.lock();
+        by_pool.retain(|_, requests| requests.used() > 0);
+        let requests = by_pool.entry(pool).or_insert_with(|| FairPool::new(REQUESTS_MAX / 2));
+        requests.try_take(Holder::of(&network), 1).ok_or_else(|| self.throttle())
+    }
+
+    fn throttle(&self) -> ErrorResponse {
+        self.metrics.address_throttles.inc();
+        errors::TOO_MANY_REQUESTS.response("Too many requests from this address.")
+    }
+}
+
+impl Cognito {
+    /// Counts an unsigned request to a pool until the result is dropped. Call it before the request first waits for
+    /// anything. Fails with `TooManyRequestsException`.
+    pub(crate) fn admit(&self, pool_id: &str, network: Network) -> Answer<Admission> {
+        let pool = Holder::of(pool_id);
+        let of_pool = self.unsigned_requests.try_take(pool, 1).ok_or_else(|| {
+            self.metrics.throttles.inc();
+            errors::TOO_MANY_REQUESTS.response("The user pool gets too many requests: try again later.")
+        })?;
+        Ok([of_pool, self.addresses.admit_within_pool(pool, network)?])
+    }
+
+    /// Like [`Cognito::find`], for an unsigned request. All requests that wait for the leader count as one more pool,
+    /// because anybody can cause them with an unknown id.
+    pub(crate) async fn find_unsigned<T>(
+        &self,
+        network: Network,
+        look_up: impl Fn(&UserPools) -> Option<T>,
+    ) -> Answer<Option<T>> {
+        if let Some(found) = look_up(self.items.tables.catalog().section()) {
+            return Ok(Some(found));
         }
-        share
+        let _admission = self.admit("", network)?;
+        self.find(look_up).await
     }
 }
 

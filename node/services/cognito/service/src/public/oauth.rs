@@ -3,7 +3,8 @@
 //!
 //! Sources: RFC 6749, sections 2.3.1, 4.4 and 5, and Amazon Cognito Developer Guide, "The token issuer endpoint".
 
-use crate::{Cognito, issuers::pool_region, secrets::is_equal};
+use super::Network;
+use crate::{Cognito, issuers::pool_region, keys, secrets::is_equal};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderMap, HeaderValue, Method, Response, header, request::Parts};
 use serde_json::{Map, Value, json};
@@ -52,7 +53,11 @@ fn refusal(code: &'static str, description: &str) -> OAuthError {
 
 impl From<ErrorResponse> for OAuthError {
     fn from(error: ErrorResponse) -> OAuthError {
-        OAuthError { status: 503, code: "temporarily_unavailable", description: error.short_name().to_owned() }
+        let (status, code) = match error.short_name() {
+            "TooManyRequestsException" => (429, "slow_down"),
+            _ => (503, "temporarily_unavailable"),
+        };
+        OAuthError { status, code, description: error.short_name().to_owned() }
     }
 }
 
@@ -85,18 +90,20 @@ impl Handler for OAuthApi {
 
     async fn answer(&self, request: &mut OAuthRequest, call: &Call<'_>) -> Result<Self::Reply, OAuthError> {
         let cognito: &Cognito = self.0.get(call.allow_anyone()?);
-        let too_many = || OAuthError { status: 429, ..refusal("slow_down", "Too many requests from this address") };
-        let _admitted = cognito.addresses.admit(call).ok_or_else(too_many)?;
+        let (network, _admitted) = cognito.addresses.admit(call)?;
         let pool = match &*request {
             OAuthRequest::Keys(id) | OAuthRequest::Discovery(id) => {
-                cognito.find(|pools| pools.get(id).cloned()).await?
+                cognito.find_unsigned(network, |pools| pools.get(id).cloned()).await?
             }
-            OAuthRequest::Token(domain) => return issue_token(cognito, domain, call).await,
+            OAuthRequest::Token(domain) => return issue_token(cognito, domain, network, call).await,
         };
         let pool =
             pool.ok_or_else(|| OAuthError { status: 404, ..refusal("not_found", "The user pool does not exist") })?;
-        let is_keys = matches!(request, OAuthRequest::Keys(_));
-        Ok(reply::typed(200, if is_keys { pool.jwks() } else { discovery(cognito, &pool, call.gateway) }, JSON))
+        let document = match request {
+            OAuthRequest::Keys(_) => keys::wait(cognito, &pool).await?.jwks(),
+            _ => discovery(cognito, &pool, call.gateway),
+        };
+        Ok(reply::typed(200, document, JSON))
     }
 }
 
@@ -130,12 +137,17 @@ fn discovery(cognito: &Cognito, pool: &UserPool, gateway: &Gateway) -> String {
     document.to_string()
 }
 
-async fn issue_token(cognito: &Cognito, domain: &str, call: &Call<'_>) -> Result<Response<ReplyBody>, OAuthError> {
+async fn issue_token(
+    cognito: &Cognito,
+    domain: &str,
+    network: Network,
+    call: &Call<'_>,
+) -> Result<Response<ReplyBody>, OAuthError> {
     if call.head.method != Method::POST || !is_form(call.head) {
         return Err(refusal(INVALID_REQUEST, "Send a POST with the type application/x-www-form-urlencoded"));
     }
     let request = TokenRequest::parse(&call.head.headers, &call.admitted()?.body.bytes)?;
-    let found = cognito.find(|pools| {
+    let found = cognito.find_unsigned(network, |pools| {
         let pool = pools.with_domain(domain)?;
         let client = pool.clients.get(&request.client_id)?;
         is_equal(client.secret.as_ref()?.0.as_bytes(), request.secret.as_bytes())
@@ -143,7 +155,8 @@ async fn issue_token(cognito: &Cognito, domain: &str, call: &Call<'_>) -> Result
     });
     let (pool, client) = found.await?.ok_or_else(|| refusal("invalid_client", "The client or its secret is wrong"))?;
     if !client.settings.allows_client_credentials() {
-        return Err(refusal("unauthorized_client", "The client may not use the grant client_credentials"));
+        let message = "The client needs AllowedOAuthFlowsUserPoolClient, and client_credentials in AllowedOAuthFlows";
+        return Err(refusal("unauthorized_client", message));
     }
     let scope = granted_scopes(&pool, &client, request.scope.as_deref())?;
     let (environment, lifetime_s) = (&call.gateway.environment, client.settings.access_token.seconds);
@@ -161,6 +174,7 @@ async fn issue_token(cognito: &Cognito, domain: &str, call: &Call<'_>) -> Result
         ("version", 2.into()),
     ];
     let claims: Map<String, Value> = claims.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    let _admission = cognito.admit(&pool.id, network)?;
     let token = cognito.sign_access_token(&pool, claims).await?;
     let body = json!({"access_token": token, "expires_in": lifetime_s, "token_type": "Bearer", "scope": scope});
     let mut response = reply::typed(200, body.to_string(), JSON);
@@ -220,10 +234,10 @@ impl TokenRequest {
     }
 }
 
-/// Ids and secrets are alphanumeric, so the form encoding that RFC 6749 applies to them changes nothing.
+/// Only some clients apply the form encoding of RFC 6749. Of the characters in ids and secrets, it changes only `+`.
 fn basic_credentials(value: &HeaderValue) -> Option<(String, String)> {
     let (_, encoded) =
         value.to_str().ok()?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
     let text = String::from_utf8(BASE64_STANDARD.decode(encoded.trim()).ok()?).ok()?;
-    text.split_once(':').map(|(id, secret)| (id.to_owned(), secret.to_owned()))
+    text.split_once(':').map(|(id, secret)| (id.to_owned(), secret.replace("%2B", "+")))
 }
