@@ -15,6 +15,7 @@ from aiosmtpd.smtp import AuthResult
 
 import cluster as clusters
 import oidc
+import user_pools
 from cluster import REGION, wait_until
 from iam import unique
 from mailbox_server import SENDER, Mailbox
@@ -164,21 +165,28 @@ def test_preflight_and_errors_are_readable_by_any_page(pool, node):
 
 
 @pytest.mark.slow
-def test_flood_from_one_address_is_throttled_on_both_ports_and_spares_other_addresses(pool, node):
-    def call(address):
-        return error_name(pool.public("GetUser", {"X-Forwarded-For": address}, AccessToken="wrong"))
+def test_sign_ups_from_one_address_are_limited_on_both_ports_and_spare_other_addresses_and_pools(pool, node):
+    """It sends fewer requests than an address's burst. The limit on the rate has a unit test with a paused clock."""
 
-    assert any(call(f"2001:db8::{number:x}") == "TooManyRequestsException" for number in range(20_000))
-    assert call("2001:db8:1::1") == "NotAuthorizedException"
-
-    def status_on_api_port():
-        url = f"{node.nodes[0].endpoint}/{pool.id}/.well-known/jwks.json"
+    def sign_up(url, address, client):
+        headers = {"X-Amz-Target": "AWSCognitoIdentityProviderService.SignUp", "X-Forwarded-For": address}
+        headers["Content-Type"] = "application/x-amz-json-1.1"
+        body = json.dumps({"ClientId": client, "Username": unique("user"), "Password": PASSWORD}).encode()
+        if url == API:
+            return fetch(node.nodes[0], API, "POST", headers=headers, body=body).body
         try:
-            return urllib.request.urlopen(urllib.request.Request(url, headers={"X-Forwarded-For": "192.0.2.1"})).status
+            return urllib.request.urlopen(urllib.request.Request(url, body, headers)).read()
         except urllib.error.HTTPError as error:
-            return error.code
+            return error.read()
 
-    assert any(status_on_api_port() == 429 for _ in range(20_000))
+    flooded, urls = Pool(node).client, [API, node.nodes[0].endpoint]
+    for number in range(200):
+        assert b"UserSub" in sign_up(urls[number % 2], f"2001:db8::{number:x}", flooded)
+    for url in urls:
+        assert b"LimitExceededException" in sign_up(url, "2001:db8::ffff", flooded)
+        assert b"UserSub" in sign_up(url, "2001:db8::ffff", pool.client)
+    # Two addresses share a counter with a chance of 1 in 65,536.
+    assert any(b"UserSub" in sign_up(API, address, flooded) for address in ("2001:db8:1::1", "192.0.2.1"))
 
 
 @pytest.mark.slow
@@ -188,9 +196,40 @@ def test_sign_ups_that_wait_for_a_trigger_are_limited_for_their_pool_alone(pool,
     slow.call("update_user_pool", LambdaConfig={"PreSignUp": function.arn})
     with ThreadPoolExecutor(40) as threads:
         request = {"ClientId": slow.client, "Password": PASSWORD}
-        calls = [threads.submit(slow.public, "SignUp", Username=f"u{number}", **request) for number in range(40)]
+        sources = [{"X-Forwarded-For": f"198.51.100.{number}"} for number in range(40)]
+        calls = [threads.submit(slow.public, "SignUp", source, Username=unique("u"), **request) for source in sources]
         assert any(b"wait for mail or a trigger" in call.result().body for call in as_completed(calls))
         assert pool.sign_up("other").status == 200
+
+
+@pytest.mark.slow
+def test_status_without_a_public_listener_names_missing_or_failing_mail_and_a_failing_trigger(tmp_path):
+    def notices():
+        return "\n".join(nodes.nodes[0].status()["notices"])
+
+    def sign_up(pool):
+        pool.app.sign_up(unique("user"), email="ada@example.com")
+
+    with Mailbox() as closed:
+        flags = closed.flags
+    for folder, flags, expected in [("none", [], "start the node with --smtp"), ("down", flags, "cannot send mail")]:
+        (tmp_path / folder).mkdir()
+        nodes = clusters.start(clusters.started_nodes(tmp_path / folder, 1, *flags))
+        try:
+            assert "user pool" not in notices()
+            pool = user_pools.Pool(nodes, AutoVerifiedAttributes=["email"])
+            with refused("CodeDeliveryFailureException"):
+                sign_up(pool)
+            assert expected in notices()
+            missing = f"arn:aws:lambda:{REGION}:{ACCOUNT}:function:missing"
+            pool.admin("update_user_pool", LambdaConfig={"PreSignUp": missing})
+            with refused("UnexpectedLambdaException"):
+                sign_up(pool)
+            assert f"user pool {pool.id} could not invoke its trigger PreSignUp" in notices()
+            pool.admin("delete_user_pool")
+            assert pool.id not in notices()
+        finally:
+            nodes.kill()
 
 
 def test_keys_and_discovery_are_served_on_both_ports(pool, node):
@@ -211,6 +250,14 @@ def test_client_credentials_give_only_scopes_that_the_client_has(pool):
     assert (response.json()["expires_in"], response.headers["Cache-Control"]) == (3600, "no-store")
     narrowed = pool.machine_request(scope="orders/read orders/delete").json()["access_token"]
     assert claims_of(narrowed)["scope"] == "orders/read"
+
+
+def test_secret_in_basic_authentication_works_with_and_without_form_encoding(pool):
+    settings = {name: value for name, value in pool.machine.items() if name.startswith("AllowedOAuth")}
+    client = pool.create_client(ClientSecret="a+b" * 10, **settings)["ClientId"]
+    for secret in ("a+b" * 10, "a%2Bb" * 10):
+        credentials = base64.b64encode(f"{client}:{secret}".encode()).decode()
+        assert pool.token_request({"Authorization": f"Basic {credentials}"}).status == 200
 
 
 def test_invalid_token_request_gets_the_error_of_rfc_6749(pool):

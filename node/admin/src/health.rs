@@ -30,7 +30,7 @@ use std::{
 
 /// Interval between checks for background work that is stalled because no node runs the task that it depends on.
 const DEPENDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of failing APIs, distributions and token issuers that a node names in its notices.
+/// The number of failing APIs, distributions and token issuers that a node names in its notices, and of user pools.
 const FAILURES_MAX: usize = 5;
 /// The number of causes of discards that a node names in its notices, for each kind of resource.
 const DISCARDS_PER_KIND_MAX: usize = 5;
@@ -205,12 +205,18 @@ fn discard_warning(node: NodeId, recent: &[(Cause, Total)], now_ms: u64) -> Opti
     ))
 }
 
-/// Returns the failures of this node's public listener. They are not warnings, because any client may cause them.
+/// Returns the failures of this node's public listener and user pools. They are not warnings, because any client may
+/// cause them.
 fn own_notices(admin: &Administration) -> Vec<String> {
-    let failures = admin.notices.public_failures.get().map(|report| report()).unwrap_or_default();
-    let more = (failures.len() > FAILURES_MAX).then(|| format!("{} more are failing", failures.len() - FAILURES_MAX));
-    let lines = failures.into_iter().take(FAILURES_MAX).chain(more).map(|line| line.replace(char::is_control, " "));
-    lines.map(|line| format!("on node {}, {line}. docs/services/http-apis.md#monitoring", admin.node.id())).collect()
+    let sources = [(&admin.notices.public_failures, "http-apis"), (&admin.notices.user_pool_failures, "user-pools")];
+    let notices = sources.into_iter().flat_map(|(reporter, page)| {
+        let (node, failures) = (admin.node.id(), reporter.get().map(|report| report()).unwrap_or_default());
+        let more =
+            (failures.len() > FAILURES_MAX).then(|| format!("{} more are failing", failures.len() - FAILURES_MAX));
+        let lines = failures.into_iter().take(FAILURES_MAX).chain(more).map(|line| line.replace(char::is_control, " "));
+        lines.map(move |line| format!("on node {node}, {line}. docs/services/{page}.md#monitoring"))
+    });
+    notices.collect()
 }
 
 impl ClusterHealth {

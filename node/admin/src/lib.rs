@@ -125,9 +125,11 @@ pub struct NoticeSettings {
     pub time_scale: stator_catalog::TimeScale,
     /// Set when the public listener starts.
     pub public_failures: OnceLock<FailureReporter>,
+    /// Set when the API port starts.
+    pub user_pool_failures: OnceLock<FailureReporter>,
 }
 
-/// Returns a line for each API, distribution or token issuer that is failing on this node.
+/// Returns a line for each API, distribution, token issuer or user pool that is failing on this node.
 pub type FailureReporter = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The sources of the memory statistics, the protocol and the uptime in a node's status.

@@ -1,6 +1,6 @@
 //! Starts and stops the node's client-facing servers (HTTP and DAX).
 
-use crate::{functions::NodeFunctions, isolation, node_settings::NodeSettings, trust, user_pools::UserPools};
+use crate::{functions::NodeFunctions, isolation, node_settings::NodeSettings, trust, user_pools};
 use prometheus_client::registry::Registry;
 use stator_admin::{Administration, HealthMetrics, RemoteCalls, readiness, serve_health, serve_history};
 use stator_api_gateway_service::{Connections, control::Inspector};
@@ -10,6 +10,7 @@ use stator_assembly::{
 };
 use stator_cloudfront_service::{control::CloudFront, functions::Engine};
 use stator_cluster::NoMajority;
+use stator_cognito_service::Cognito;
 use stator_dax_service::{
     RequestSource,
     server::{DaxServer, ListLimits},
@@ -37,7 +38,7 @@ pub struct Listeners {
     pub connections: Arc<Connections>,
     pub engine: Arc<Engine>,
     pub workflows: Workflows,
-    pub user_pools: UserPools,
+    pub cognito: Arc<Cognito>,
     shutdown: CancellationToken,
     serving: Vec<JoinHandle<()>>,
 }
@@ -56,7 +57,7 @@ pub fn serve(
     let (clients, shutdown) = (&node_settings.clients, CancellationToken::new());
     isolation::start(node, administration.isolation.clone(), clients.isolation_timeout, &mut registry);
     let fetcher = trust::oidc_fetcher(environment.clone(), clients.oidc_ca_file.clone());
-    let user_pools = UserPools::new(node_settings, administration, functions.clone(), &mut registry);
+    let cognito = user_pools::backend(node_settings, administration, functions.clone(), &mut registry);
     let verifier = Verifier::new(environment.clone(), Box::new(fetcher), &mut registry);
     let connections = Connections::start(node, network, functions.clone(), &mut registry);
     let engine = Engine::new(environment.clone(), &mut registry);
@@ -75,8 +76,8 @@ pub fn serve(
         links: Some(links.clone()),
         archive: Some(administration.archive.clone()),
         objects: Some(administration.objects.clone()),
-        oidc: Some(Arc::new(verifier.with_local_issuers(user_pools.cognito.clone()))),
-        cognito: Some(user_pools.cognito.clone()),
+        oidc: Some(Arc::new(verifier.with_local_issuers(cognito.clone()))),
+        cognito: Some(cognito.clone()),
         webhook_hosts: node_settings.events.webhook_hosts(),
         has_acme: clients.web.acme.acme_directory.is_some(),
         sqs: stator_sqs_service::handler::Settings {
@@ -104,7 +105,7 @@ pub fn serve(
         .into_iter()
         .filter_map(|(listener, port)| Some(tokio::spawn(gateway.clone().serve(listener?, port, shutdown.clone()))));
     let serving = dax_server.map(tokio::spawn).into_iter().chain(serving).collect();
-    Listeners { gateway, inspector, connections, engine, workflows: workflows.clone(), user_pools, shutdown, serving }
+    Listeners { gateway, inspector, connections, engine, workflows: workflows.clone(), cognito, shutdown, serving }
 }
 
 fn probes(administration: &Administration, lists_nodes: bool, mut registry: Registry) -> Probes {

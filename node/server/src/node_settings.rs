@@ -124,6 +124,7 @@ impl NodeSettings {
             has_public_listener: matches!(public_endpoint, PublicEndpoint::Enabled { .. }),
             time_scale: self.time_scale(),
             public_failures: Default::default(),
+            user_pool_failures: Default::default(),
         }
     }
 

@@ -15,38 +15,34 @@ use stator_lambda_service::Functions;
 use stator_mail::Mailer;
 use std::sync::Arc;
 
-/// The backend of user pools, and its mailer.
-pub struct UserPools {
-    pub cognito: Arc<Cognito>,
-    pub mailer: Arc<Mailer>,
-}
-
-impl UserPools {
-    pub fn new(
-        node_settings: &NodeSettings,
-        Administration { node, environment, .. }: &Administration,
-        functions: Arc<Functions>,
-        registry: &mut Registry,
-    ) -> UserPools {
-        let web = &node_settings.clients.web;
-        let mailer = Arc::new(match web.user_pools.smtp_server.clone() {
-            Some(server) => Mailer::smtp(server, environment.clone(), registry),
-            None if node_settings.peers.is_none() => Mailer::logging(),
-            None => Mailer::default(),
-        });
-        let proxies = web.web_trusted_proxies.clone();
-        let client_address: ClientAddress =
-            Box::new(move |headers, peer| Some(request_source(headers, peer, &proxies)?.0));
-        let dependencies = Dependencies {
-            environment: environment.clone(),
-            items: SystemItems { partition_client: node.partition_client(), tables: node.clone() },
-            functions: Some(functions),
-            mailer: mailer.clone(),
-            issuer_url: web.user_pools.user_pool_issuer.clone(),
-            addresses: AddressLimits::new(environment.clone(), client_address, registry),
-        };
-        UserPools { cognito: Arc::new(Cognito::new(dependencies, registry)), mailer }
-    }
+/// Builds the backend of user pools, and adds its failures to the node's status.
+pub fn backend(
+    node_settings: &NodeSettings,
+    Administration { node, environment, notices, .. }: &Administration,
+    functions: Arc<Functions>,
+    registry: &mut Registry,
+) -> Arc<Cognito> {
+    let web = &node_settings.clients.web;
+    let mailer = Arc::new(match web.user_pools.smtp_server.clone() {
+        Some(server) => Mailer::smtp(server, environment.clone(), registry),
+        None if node_settings.peers.is_none() => Mailer::logging(),
+        None => Mailer::default(),
+    });
+    let proxies = web.web_trusted_proxies.clone();
+    let client_address: ClientAddress = Box::new(move |headers, peer| Some(request_source(headers, peer, &proxies)?.0));
+    let dependencies = Dependencies {
+        environment: environment.clone(),
+        items: SystemItems { partition_client: node.partition_client(), tables: node.clone() },
+        functions: Some(functions),
+        mailer,
+        issuer_url: web.user_pools.user_pool_issuer.clone(),
+        addresses: AddressLimits::new(environment.clone(), client_address, registry),
+    };
+    let cognito = Arc::new(Cognito::new(dependencies, registry));
+    let weak = Arc::downgrade(&cognito);
+    let report = move || weak.upgrade().map(|cognito| cognito.describe_failures()).unwrap_or_default();
+    notices.user_pool_failures.get_or_init(|| Box::new(report));
+    cognito
 }
 
 /// Serves the hosts of user pools, and passes all others to `next`.

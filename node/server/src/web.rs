@@ -23,7 +23,6 @@ use stator_cloudfront_service::serve::{Edge, EdgeCertificates, EdgeDeps, EdgeRed
 use stator_cognito_service::public::PublicApi;
 use stator_environment::{Environment, TokioTasks};
 use stator_gateway::{PublicEndpoint, Tls};
-use stator_mail::Mailer;
 use std::{net::SocketAddr, ops::Range, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -146,7 +145,7 @@ impl WebPort {
         self,
         node_settings: &NodeSettings,
         Administration { node, notices, .. }: &Administration,
-        Listeners { gateway, inspector, connections, engine, workflows, user_pools, .. }: &Listeners,
+        Listeners { gateway, inspector, connections, engine, workflows, cognito, .. }: &Listeners,
         functions: &NodeFunctions,
         plain_address: SocketAddr,
     ) -> WebServer {
@@ -168,7 +167,7 @@ impl WebPort {
             functions: functions.functions.clone(),
             logs: functions.logs.clone(),
             upstream: upstream.clone(),
-            local_issuers: user_pools.cognito.clone(),
+            local_issuers: cognito.clone(),
             tasks: environment.tasks.clone(),
             connections: connections.clone(),
             socket_limits: clients.web.socket_limits(),
@@ -181,7 +180,7 @@ impl WebPort {
         let mut registry = gateway.probes.registry.lock();
         let handler = DataPlane::new(deps, &mut registry);
         inspector.attach(&handler);
-        notices.public_failures.get_or_init(|| failure_reporter(&handler, user_pools.mailer.clone()));
+        notices.public_failures.get_or_init(|| failure_reporter(&handler));
         let deps = EdgeDeps {
             gateway: gateway.clone(),
             apis: handler.clone(),
@@ -199,7 +198,7 @@ impl WebPort {
         }
         let server = Server::new(environment, settings, &mut registry);
         workflows.tasks.connect_apis(WorkflowApis::new(&handler, &server));
-        let pools = Arc::new(PublicApi::new(gateway.clone(), user_pools.cognito.clone()));
+        let pools = Arc::new(PublicApi::new(gateway.clone(), cognito.clone()));
         functions.https.serve(&server, Arc::new(WithUserPools { pools: pools.clone(), next: handler.clone() }));
         let serving = server.serve(listener, Arc::new(WithUserPools { pools, next: edge }), shutdown.clone());
         let serving = runtime.handle.spawn(async move {
@@ -210,12 +209,9 @@ impl WebPort {
     }
 }
 
-fn failure_reporter(plane: &Arc<DataPlane>, mailer: Arc<Mailer>) -> Box<dyn Fn() -> Vec<String> + Send + Sync> {
+fn failure_reporter(plane: &Arc<DataPlane>) -> Box<dyn Fn() -> Vec<String> + Send + Sync> {
     let plane = Arc::downgrade(plane);
-    Box::new(move || {
-        let of_apis = plane.upgrade().map(|plane| plane.describe_failures()).unwrap_or_default();
-        mailer.describe_failure().into_iter().chain(of_apis).collect()
-    })
+    Box::new(move || plane.upgrade().map(|plane| plane.describe_failures()).unwrap_or_default())
 }
 
 impl WebServer {
