@@ -7,7 +7,7 @@ from tofu import HERE
 
 # The configurations in which the tests change every type of resource.
 CONFIGURATIONS = ["apis", "application", "buckets", "dax", "edge", "events", "firehose", "functions", "iam", "tables"]
-CONFIGURATIONS += ["objects", "workflows"]
+CONFIGURATIONS += ["objects", "user_pools", "workflows"]
 # A Rust crate and a Ruby gem whose names look like resource types.
 NOT_TYPES = {"aws_lambda_events", "aws_lambda_ric"}
 
