@@ -453,6 +453,7 @@ def test_unsupported_features_are_refused_by_name(api):
         ("client certificate", "generate_client_certificate", {}),
         ("canary", "create_deployment", own | {"stageName": "live", "canarySettings": {"percentTraffic": 5}}),
         ("sdk", "get_sdk", own | {"stageName": "live", "sdkType": "java"}),
+        ("test invocations", "test_invoke_authorizer", own | {"authorizerId": "abc123"}),
         ("documentation", "create_documentation_part", own | {"location": {"type": "API"}, "properties": "{}"}),
     ]:
         with refused("BadRequestException") as refusal:
