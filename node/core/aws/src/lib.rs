@@ -26,5 +26,6 @@ pub mod tags;
 #[cfg(test)]
 mod tests;
 pub mod wildcard;
+pub mod xml;
 
 pub use error::{Error, ErrorResponse, Spelling};

@@ -1,7 +1,7 @@
 //! Writes the XML of responses.
 
 use super::{Field, HasLayout, Layout};
-use crate::{Error, date_time, model::ToJson};
+use crate::{Error, date_time, model::ToJson, xml::escape};
 use quick_xml::events::{BytesStart, BytesText, Event};
 use stator_item::json::Json;
 
@@ -65,22 +65,8 @@ fn write_event(event: Event<'_>, out: &mut Writer) {
     out.write_event(event).expect("writing to a Vec cannot fail");
 }
 
-/// Writes an element with text. Characters that XML 1.0 cannot represent become U+FFFD, because clients could not
-/// parse the response otherwise. quick-xml's `escape` leaves those characters and carriage returns as they are.
 pub(super) fn text(name: &str, text: &str, out: &mut Writer) {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            // A parser would turn a literal carriage return into a line feed.
-            '\r' => escaped.push_str("&#xD;"),
-            '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'.. => escaped.push(character),
-            _ => escaped.push(char::REPLACEMENT_CHARACTER),
-        }
-    }
-    element(name, out, |out| write_event(Event::Text(BytesText::from_escaped(escaped)), out));
+    element(name, out, |out| write_event(Event::Text(BytesText::from_escaped(escape(text))), out));
 }
 
 /// Writes `json` as the element `name`, or as several such elements if it is a flattened list or map.

@@ -1,14 +1,17 @@
 //! S3's XML documents. The element names are those of botocore's model.
 //!
-//! Requests are read into a tree from `quick-xml`'s events, so that a parser can refuse the elements that it does not
-//! know, and keep the white space around a key.
+//! Requests are read into a tree, so that a parser can refuse the elements that it does not know, and keep the white
+//! space around a key.
 
-use quick_xml::{Reader, escape::resolve_predefined_entity, events::Event};
-use stator_aws::{ErrorResponse, tags::Tags};
+use stator_aws::{
+    ErrorResponse,
+    tags::Tags,
+    xml::{Reader, Token, escape},
+};
 use std::{fmt::Display, str::FromStr};
 
 /// The first line of every document.
-pub const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// The depth of a filter rule's value in a notification configuration, counted from the document.
 const DEPTH_MAX: usize = 7;
 /// Fits the 10,000 parts of CompleteMultipartUpload, and bounds the memory of a tree.
@@ -28,33 +31,21 @@ pub struct Element {
 impl Element {
     /// Returns the root of a document, or `None` if the document is malformed, is too large or deep, or has a DTD.
     pub fn parse(xml: &[u8]) -> Option<Element> {
-        let (mut reader, mut open) = (Reader::from_str(str::from_utf8(xml).ok()?), vec![Element::default()]);
-        reader.config_mut().expand_empty_elements = true;
-        let mut count = 0;
+        let (mut reader, mut open, mut count) = (Reader::new(xml)?, vec![Element::default()], 0);
         loop {
-            let text = match reader.read_event().ok()? {
-                Event::Start(start) if open.len() < DEPTH_MAX && count < ELEMENTS_MAX => {
-                    let name = str::from_utf8(start.local_name().into_inner()).ok()?.to_owned();
+            match reader.next_token()? {
+                Token::Start(name) if open.len() < DEPTH_MAX && count < ELEMENTS_MAX => {
                     open.push(Element { name, ..Element::default() });
                     count += 1;
-                    continue;
                 }
-                Event::End(_) => {
+                Token::Start(_) => return None,
+                Token::Text(text) => open.last_mut()?.text.push_str(&text),
+                Token::End => {
                     let closed = open.pop()?;
                     open.last_mut()?.children.push(closed);
-                    continue;
                 }
-                Event::Text(text) => text.xml10_content().ok()?.into_owned(),
-                Event::CData(text) => text.xml10_content().ok()?.into_owned(),
-                Event::GeneralRef(reference) => match reference.resolve_char_ref().ok()? {
-                    Some(character) => character.to_string(),
-                    None => resolve_predefined_entity(&reference.decode().ok()?)?.to_owned(),
-                },
-                Event::Comment(_) | Event::Decl(_) | Event::PI(_) => continue,
-                Event::Eof => break,
-                Event::Start(_) | Event::Empty(_) | Event::DocType(_) => return None,
-            };
-            open.last_mut()?.text.push_str(text.chars().all(is_allowed).then_some(&text)?);
+                Token::Eof => break,
+            }
         }
         let mut document = open.pop().filter(|document| open.is_empty() && document.children.len() == 1)?;
         document.children.pop()
@@ -90,16 +81,9 @@ impl Element {
     }
 }
 
-/// Returns whether XML 1.0 can represent the character.
-fn is_allowed(character: char) -> bool {
-    matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
-}
-
 /// Returns an element with this text. Characters that XML cannot represent become U+FFFD.
 pub fn element(name: &str, text: impl Display) -> String {
-    let text = text.to_string().replace(|character| !is_allowed(character), "\u{fffd}");
-    // A parser would turn a literal carriage return into a line feed.
-    format!("<{name}>{}</{name}>", quick_xml::escape::partial_escape(text).replace('\r', "&#xD;"))
+    format!("<{name}>{}</{name}>", escape(&text.to_string()))
 }
 
 /// Like [`element`], or an empty string without a text.

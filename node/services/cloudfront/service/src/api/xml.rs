@@ -3,11 +3,6 @@
 //! Source: the Smithy specification, "AWS restXml protocol".
 
 use crate::api::{Answer, error, generated::errors, unsupported};
-use quick_xml::{
-    Reader,
-    escape::{partial_escape, resolve_xml_entity},
-    events::Event,
-};
 use serde_json::{Map, Value, json};
 use stator_aws::{
     Error,
@@ -15,6 +10,7 @@ use stator_aws::{
     query::QueryError,
     reader::{Shape, Structure, Support},
     rest::HttpRequest,
+    xml::{Reader, Token, escape},
 };
 
 /// The XML namespace of responses and errors.
@@ -33,32 +29,8 @@ pub(crate) trait Document: ToJson {
     const LAYOUT: &'static Layout;
 }
 
-enum Token {
-    Start(String),
-    Text(String),
-    End,
-    Eof,
-}
-
 fn malformed(reason: impl std::fmt::Display) -> QueryError {
     Error::Serialization(Some(format!("The XML of the request is invalid: {reason}."))).into()
-}
-
-/// Returns `None` if the document is malformed or has a DTD.
-fn next_token(reader: &mut Reader<&[u8]>) -> Option<Token> {
-    Some(match reader.read_event().ok()? {
-        Event::Start(start) => Token::Start(str::from_utf8(start.local_name().into_inner()).ok()?.to_owned()),
-        Event::End(_) => Token::End,
-        Event::Text(text) => Token::Text(text.xml10_content().ok()?.into_owned()),
-        Event::CData(text) => Token::Text(text.xml10_content().ok()?.into_owned()),
-        Event::GeneralRef(reference) => Token::Text(match reference.resolve_char_ref().ok()? {
-            Some(character) => character.to_string(),
-            None => resolve_xml_entity(&reference.decode().ok()?)?.to_owned(),
-        }),
-        Event::Comment(_) | Event::Decl(_) | Event::PI(_) => Token::Text(String::new()),
-        Event::Eof => Token::Eof,
-        Event::Empty(_) | Event::DocType(_) => return None,
-    })
 }
 
 /// An unknown element is an error, because it could be a restriction from a later version of the API.
@@ -71,10 +43,10 @@ fn member_shape(structure: &Structure, name: &str) -> Answer<&'static Shape> {
 }
 
 /// Reads an element after its start tag. The depth is bounded by that of `shape`, because no shape contains itself.
-fn read_element(reader: &mut Reader<&[u8]>, shape: &Shape) -> Answer<Value> {
+fn read_element(reader: &mut Reader<'_>, shape: &Shape) -> Answer<Value> {
     let (mut text, mut items, mut members) = (String::new(), Vec::new(), Map::new());
     loop {
-        match (next_token(reader), shape) {
+        match (reader.next_token(), shape) {
             (Some(Token::Text(part)), _) => text.push_str(&part),
             (Some(Token::Start(_)), Shape::List { of, .. }) => items.push(read_element(reader, of)?),
             (Some(Token::Start(name)), Shape::Structure(structure)) if !members.contains_key(&name) => {
@@ -100,10 +72,10 @@ fn read_element(reader: &mut Reader<&[u8]>, shape: &Shape) -> Answer<Value> {
 
 /// Reads and validates a request. The root element is the input structure, or the member that is its payload.
 pub(crate) fn read<T: Input>(request: &HttpRequest<'_>) -> Answer<T> {
-    let (mut reader, mut root) = (Reader::from_str(str::from_utf8(request.body).map_err(malformed)?), None::<Value>);
-    reader.config_mut().expand_empty_elements = true;
+    let (mut reader, mut root) =
+        (Reader::new(request.body).ok_or_else(|| malformed("it is not UTF-8"))?, None::<Value>);
     loop {
-        match next_token(&mut reader) {
+        match reader.next_token() {
             Some(Token::Text(text)) if text.trim().is_empty() => {}
             Some(Token::Start(name)) if root.is_none() && name == T::STRUCTURE.name => {
                 root = Some(read_element(&mut reader, &Shape::Structure(T::STRUCTURE))?);
@@ -144,11 +116,7 @@ fn write_content(json: &Json<'_>, layout: &Layout, out: &mut String) {
             }
         }
         (Layout::List(name, of), Json::Array(items)) => items.iter().for_each(|one| write_element(name, one, of, out)),
-        (_, Json::String(text)) => {
-            let is_illegal = |one: char| !matches!(one, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
-            // A parser would turn a literal carriage return into a line feed.
-            out.push_str(&partial_escape(text.replace(is_illegal, "\u{fffd}")).replace('\r', "&#xD;"));
-        }
+        (_, Json::String(text)) => out.push_str(&escape(text)),
         (_, Json::Number(number)) => out.push_str(&number.to_string()),
         (_, Json::Bool(flag)) => out.push_str(&flag.to_string()),
         (_, Json::Null | Json::Array(_) | Json::Object(_)) => {}

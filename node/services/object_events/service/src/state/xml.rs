@@ -2,7 +2,7 @@
 
 use crate::state::{Configuration, DestinationKind, Rule, invalid_argument};
 use stator_aws::ErrorResponse;
-use stator_s3_model::xml::{DECLARATION, Element, element, malformed};
+use stator_s3_model::xml::{Element, document, element, malformed, parent};
 
 /// For each kind of destination, the element of its rules and that of its ARN.
 const RULE_ELEMENTS: [(DestinationKind, &str, &str); 3] = [
@@ -20,7 +20,7 @@ pub fn parse_error_xml(xml: &[u8]) -> Option<(String, String)> {
 impl Configuration {
     /// Parses and [checks](Configuration::check) a `NotificationConfiguration` document.
     pub fn from_xml(xml: &[u8]) -> Result<Configuration, ErrorResponse> {
-        let root = Element::parse(xml).filter(|root| root.name == "NotificationConfiguration").ok_or_else(malformed)?;
+        let root = Element::root(xml, "NotificationConfiguration")?;
         let mut configuration = Configuration::default();
         for child in &root.children {
             match RULE_ELEMENTS.iter().find(|(_, name, _)| child.name == *name) {
@@ -34,28 +34,22 @@ impl Configuration {
 
     /// Returns the `NotificationConfiguration` document. It leaves out rules whose destination is of no known kind.
     pub fn to_xml(&self) -> String {
-        let mut xml =
-            format!("{DECLARATION}<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
-        for rule in &self.rules {
-            let kind = DestinationKind::of(&rule.destination);
-            let Some((_, name, arn_element)) = RULE_ELEMENTS.iter().find(|one| Some(one.0) == kind) else { continue };
-            xml.extend([format!("<{name}>"), element("Id", &rule.id), element(arn_element, &rule.destination)]);
-            xml.extend(rule.events.iter().map(|event| element("Event", event)));
-            let mut filters = String::new();
-            for (name, value) in [("Prefix", &rule.prefix), ("Suffix", &rule.suffix)] {
-                let Some(value) = value else { continue };
-                filters.extend(["<FilterRule>", &element("Name", name), &element("Value", value), "</FilterRule>"]);
-            }
-            if !filters.is_empty() {
-                xml.extend(["<Filter><S3Key>", &filters, "</S3Key></Filter>"]);
-            }
-            xml.extend(["</", name, ">"]);
-        }
-        if self.sends_to_eventbridge {
-            xml.push_str("<EventBridgeConfiguration/>");
-        }
-        xml + "</NotificationConfiguration>"
+        let bus = self.sends_to_eventbridge.then(|| "<EventBridgeConfiguration/>".to_owned());
+        document("NotificationConfiguration", self.rules.iter().filter_map(rule_xml).chain(bus))
     }
+}
+
+fn rule_xml(rule: &Rule) -> Option<String> {
+    let kind = DestinationKind::of(&rule.destination)?;
+    let (_, name, arn_element) = RULE_ELEMENTS.iter().find(|one| one.0 == kind)?;
+    let mut children = vec![element("Id", &rule.id), element(arn_element, &rule.destination)];
+    children.extend(rule.events.iter().map(|event| element("Event", event)));
+    let filter = |(name, value): (&str, &Option<String>)| {
+        Some(parent("FilterRule", [element("Name", name), element("Value", value.as_ref()?)]))
+    };
+    let filters = Vec::from_iter([("Prefix", &rule.prefix), ("Suffix", &rule.suffix)].into_iter().filter_map(filter));
+    children.extend((!filters.is_empty()).then(|| parent("Filter", [parent("S3Key", filters)])));
+    Some(parent(name, children))
 }
 
 fn parse_rule(element: &Element, kind: DestinationKind, arn_element: &str) -> Result<Rule, ErrorResponse> {

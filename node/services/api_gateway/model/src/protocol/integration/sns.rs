@@ -3,8 +3,8 @@
 use crate::protocol::{GatewayError, mapping::APPLICATION_JSON};
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
-use quick_xml::{Reader, escape::resolve_xml_entity, events::Event};
 use serde_json::{Map, Value};
+use stator_aws::xml::{Reader, Token};
 
 /// The version of SNS's API. Templates leave it out.
 pub const VERSION: &str = "2010-03-31";
@@ -36,28 +36,19 @@ impl Element {
 /// Returns a reply as JSON: `{"PublishResponse": ...}`, or `{"Error": ..., "RequestId": ...}`. The XML comes from this
 /// node's SNS, whose model bounds its depth.
 pub fn to_json(xml: &[u8]) -> Option<Value> {
-    let (mut reader, mut open) = (Reader::from_reader(xml), vec![Element::default()]);
-    reader.config_mut().expand_empty_elements = true;
+    let (mut reader, mut open) = (Reader::new(xml)?, vec![Element::default()]);
     loop {
-        match reader.read_event().ok()? {
-            Event::Start(start) => {
-                let name = str::from_utf8(start.local_name().into_inner()).ok()?.to_owned();
-                open.push(Element { name, ..Element::default() });
-            }
-            Event::Text(text) => open.last_mut()?.text.push_str(&text.xml10_content().ok()?),
-            Event::GeneralRef(reference) => match reference.resolve_char_ref().ok()? {
-                Some(character) => open.last_mut()?.text.push(character),
-                None => open.last_mut()?.text.push_str(resolve_xml_entity(&reference.decode().ok()?)?),
-            },
-            Event::End(_) => {
+        match reader.next_token()? {
+            Token::Start(name) => open.push(Element { name, ..Element::default() }),
+            Token::Text(text) => open.last_mut()?.text.push_str(&text),
+            Token::End => {
                 let element = open.pop()?;
                 open.last_mut()?.children.push((element.name.clone(), element.into_json()));
             }
-            Event::Eof => {
+            Token::Eof => {
                 let (name, root) = open.pop()?.children.pop()?;
                 return Some(if name == "ErrorResponse" { root } else { Value::from_iter([(name, root)]) });
             }
-            _ => {}
         }
     }
 }

@@ -5,9 +5,8 @@
 use crate::protocol::{GatewayError, mapping::APPLICATION_JSON};
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use quick_xml::escape::escape;
 use serde_json::{Map, Value, json};
-use stator_aws::query::Parameters;
+use stator_aws::{query::Parameters, xml::escape};
 use stator_sqs_model::api::{Operation, SqsError, query};
 
 /// Returns a form's operation and its input as JSON. `action` is the URI's action, or empty. Conflicting values are
