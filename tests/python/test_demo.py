@@ -213,6 +213,13 @@ def check_application(console, functions):
     assert get("/live/discount?orders=3").get("percent") == (3 if functions else None)
 
 
+def check_large_object(console):
+    s3, data = console.client("s3"), os.urandom(33 << 20)
+    s3.create_bucket(Bucket="large")
+    s3.put_object(Bucket="large", Key="a", Body=data)
+    assert s3.get_object(Bucket="large", Key="a")["Body"].read() == data
+
+
 def check_new_run(console):
     console.call("command", 409, command="new-run")
     console.call("command", command="finish")
@@ -253,13 +260,14 @@ def test_demo_console_needs_the_token_survives_each_node_and_records_runs(demo, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("demo", [{"PATH": "/nonexistent"}], indirect=True)
-def test_demo_without_python_skips_only_the_function_and_stays_healthy(demo):
+def test_demo_without_python_skips_only_the_function_and_serves_large_objects(demo):
     console = Console(wait_for_status(demo, lambda region: True)["console"])
     with ThreadPoolExecutor(1) as pool:
         pool.submit(demo.stdout.read)
         try:
             check_application(console, [])
             state = console.wait_for(lambda state: state["regions"][0]["health"] == "healthy", "a healthy cluster")
+            check_large_object(console)
         finally:
             demo.kill()
     assert "skipped the function discount: it needs python3 in PATH" in [event["message"] for event in state["events"]]

@@ -113,6 +113,7 @@ impl<'a> Cluster<'a> {
         command.args(["--partitions", "4", "--balance-interval", "1s"]);
         // Let point-in-time recovery work seconds after the user enables it.
         command.args(["--archive-interval", "1s", "--archive"]).arg(folder.join(format!("{}-archive", self.region)));
+        command.arg("--object-store").arg(folder.join(format!("{}-objects", self.region)));
         // Keep showing what a minority can and cannot do, however long the user leaves it cut off.
         command.args(["--isolation-timeout", "off"]);
         // The URLs of APIs end in `.localhost`, which resolves to this address and not to the node's own.

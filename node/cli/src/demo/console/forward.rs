@@ -1,26 +1,27 @@
 //! Forwards API requests to a node of the first region. The node verifies the signature, so the path, the body and all
-//! end-to-end headers, including `Host`, stay unchanged.
+//! end-to-end headers, including `Host`, stay unchanged. Bodies are streamed, because objects can be large.
 //!
 //! It uses hyper directly, because reqwest would add an `Accept` header.
 
 use super::response::json_response;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
+use http_body_util::{Either, Full};
+use hyper::{body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use std::{
-    future::pending,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 use tokio::{net::TcpStream, sync::watch, time::timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout of a whole request, including the wait for the nodes to start.
+/// The time until the head of the response, including the wait for the nodes to start.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+/// A body from a connection, or from the demo itself.
+pub type Body = Either<Incoming, Full<Bytes>>;
 
 /// The state of one node. A node's id is its position in the list of routes, plus one.
 #[derive(Clone)]
@@ -43,10 +44,10 @@ impl Forwarder {
     }
 
     /// Returns a node's response, or a 503 in DynamoDB's error format.
-    pub async fn forward(&self, mut request: Request<Bytes>) -> Response<Bytes> {
+    pub async fn forward(&self, mut request: Request<Body>) -> Response<Body> {
         remove_hop_by_hop_headers(request.headers_mut());
         match timeout(REQUEST_TIMEOUT, self.send(request)).await {
-            Ok(Ok(response)) => response,
+            Ok(Ok(response)) => response.map(Either::Left),
             Ok(Err(message)) => unavailable(&message),
             Err(_) => unavailable("no node answered in time. The request may have taken effect"),
         }
@@ -55,17 +56,19 @@ impl Forwarder {
     /// Sends the request to the first node that accepts a connection. It is never sent twice, because it may be a
     /// write. Each request opens its own connection: on a reused one, a failure would not show whether the node has
     /// received the request.
-    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        self.wait_for(|routes| !routes.is_empty()).await;
+    async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, String> {
+        wait_for(self.routes.clone(), |routes| !routes.is_empty()).await;
         let routes = self.routes.borrow().to_vec();
         for index in candidates(&routes, self.current.load(Ordering::Relaxed)) {
             let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(routes[index].address.as_str())).await;
             let Ok(Ok(stream)) = connected else { continue };
             self.current.store(index, Ordering::Relaxed);
             // A paused or isolated node keeps the connection open, so the fault itself must end the request.
+            let fault = move |routes: &[Route]| routes[index].has_fault;
             let outcome = tokio::select! {
-                outcome = exchange(stream, request) => outcome,
-                () = self.wait_for(move |routes| routes[index].has_fault) => Err("a fault hit it".to_owned()),
+                biased;
+                () = wait_for(self.routes.clone(), fault) => Err("a fault hit it".to_owned()),
+                outcome = exchange(stream, request, wait_for(self.routes.clone(), fault)) => outcome,
             };
             let id = index + 1;
             return outcome
@@ -73,17 +76,11 @@ impl Forwarder {
         }
         Err("no node of the demo is working: heal a node, then try again".to_owned())
     }
+}
 
-    /// Waits until the routes satisfy `condition`, or until the demo ends.
-    async fn wait_for(&self, condition: impl Fn(&[Route]) -> bool) {
-        let mut routes = self.routes.clone();
-        loop {
-            let is_satisfied = condition(routes.borrow_and_update().as_slice());
-            if is_satisfied || routes.changed().await.is_err() {
-                return;
-            }
-        }
-    }
+/// Waits until the routes satisfy `condition`, or until the demo ends.
+async fn wait_for(mut routes: watch::Receiver<Vec<Route>>, condition: impl Fn(&[Route]) -> bool) {
+    let _ = routes.wait_for(|routes| condition(routes)).await;
 }
 
 /// Returns the indexes of the nodes without a fault, in the order in which to try them.
@@ -93,26 +90,28 @@ fn candidates(routes: &[Route], current: usize) -> Vec<usize> {
     indexes
 }
 
-async fn exchange(stream: TcpStream, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+/// Returns the head of the response. The connection lasts until its body ends or is dropped, or until `fault`.
+async fn exchange(
+    stream: TcpStream,
+    request: Request<Body>,
+    fault: impl Future<Output = ()> + Send + 'static,
+) -> Result<Response<Incoming>, String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    let handshake = http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
-    let receive = async move {
-        let response = sender.send_request(request.map(Full::new)).await.map_err(|error| error.to_string())?;
-        let (mut head, body) = response.into_parts();
-        remove_hop_by_hop_headers(&mut head.headers);
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
-        Ok::<_, String>(Response::from_parts(head, body.to_bytes()))
-    };
-    let drive = async move {
-        // The response reports the connection's errors, and may still be unread when the connection ends.
-        let _ = connection.await;
-        pending::<Result<Response<Bytes>, String>>().await
-    };
-    tokio::select! {
-        outcome = receive => outcome,
-        outcome = drive => outcome,
-    }
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+    tokio::spawn(async move {
+        // The response reports the connection's errors.
+        tokio::select! {
+            _ = connection => {}
+            () = fault => {}
+        }
+    });
+    let mut response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+    remove_hop_by_hop_headers(response.headers_mut());
+    Ok(response)
+}
+
+pub fn full(bytes: Bytes) -> Body {
+    Either::Right(Full::new(bytes))
 }
 
 /// Removes the headers that describe one connection (RFC 9110, section 7.6.1).
@@ -122,16 +121,17 @@ fn remove_hop_by_hop_headers(headers: &mut HeaderMap) {
     }
 }
 
-fn unavailable(message: &str) -> Response<Bytes> {
+fn unavailable(message: &str) -> Response<Body> {
     let error = json!({"__type": "com.amazonaws.dynamodb.v20120810#ServiceUnavailable", "message": message});
     let mut response = json_response(StatusCode::SERVICE_UNAVAILABLE, &error);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-amz-json-1.0"));
-    response
+    response.map(full)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use http_body_util::BodyExt;
     use tokio::{io::AsyncReadExt, net::TcpListener};
 
     #[test]
@@ -160,8 +160,9 @@ mod tests {
             sender.send_modify(|routes| routes[1].has_fault = true);
             stream
         };
-        let (response, _stream) = tokio::join!(forwarder.forward(Request::new(Bytes::new())), paused_node);
+        let (response, _stream) = tokio::join!(forwarder.forward(Request::new(full(Bytes::new()))), paused_node);
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert!(String::from_utf8_lossy(response.body()).contains("node 2 did not answer: a fault hit it"));
+        let body = response.into_body().collect().await.expect("read the body").to_bytes();
+        assert!(String::from_utf8_lossy(&body).contains("node 2 did not answer: a fault hit it"));
     }
 }

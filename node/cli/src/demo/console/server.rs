@@ -2,12 +2,12 @@
 
 use super::{
     calls::Calls,
-    forward::Forwarder,
+    forward::{Body, Forwarder, full},
     response::{Rejection, json_response},
 };
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, header, uri::Authority};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Either, LengthLimitError, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
@@ -22,9 +22,7 @@ use tokio::{
 /// Further connections wait in the kernel's queue. A browser opens up to six.
 pub const CONNECTIONS_MAX: usize = 64;
 const CALL_BYTES_MAX: usize = 4 << 10;
-/// The largest request that a node accepts.
-const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The timeout for reading a request's head or body. It also closes idle connections.
+/// The timeout for reading a request's head, or the body of a call. It also closes idle connections.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this long, a connection takes no new request. After twice as long it is closed, even if the client has not
 /// read its response.
@@ -61,10 +59,9 @@ impl Server {
         let service = service_fn(move |request: Request<Incoming>| {
             let server = self.clone();
             async move {
-                let response = server.respond(request).await;
-                let response =
-                    response.unwrap_or_else(|(status, message)| json_response(status, &json!({"message": message})));
-                Ok::<_, Infallible>(response.map(Full::new))
+                let refuse =
+                    |(status, message): Rejection| json_response(status, &json!({"message": message})).map(full);
+                Ok::<_, Infallible>(server.respond(request).await.unwrap_or_else(refuse))
             }
         });
         let mut builder = http1::Builder::new();
@@ -76,7 +73,7 @@ impl Server {
         }
     }
 
-    async fn respond(&self, request: Request<Incoming>) -> Result<Response<Bytes>, Rejection> {
+    async fn respond(&self, request: Request<Incoming>) -> Result<Response<Body>, Rejection> {
         let (head, body) = request.into_parts();
         if !has_loopback_host(&head.headers) {
             let message = "the demo answers only requests for localhost: open the address that it printed";
@@ -84,16 +81,15 @@ impl Server {
         }
         if let Some(name) = head.uri.path().strip_prefix("/demo/") {
             self.calls.authorize(&head)?;
-            let body = read_body(body, CALL_BYTES_MAX).await?;
+            let body = read_call(body).await?;
             let reply = self.calls.answer(name, &body).await?;
-            return Ok(json_response(StatusCode::OK, &reply));
+            return Ok(json_response(StatusCode::OK, &reply).map(full));
         }
         let config = Config { authentication: Authentication::Demo, region: self.region };
         if let Some(response) = stator_server::console::respond(&head, &config) {
-            return Ok(response);
+            return Ok(response.map(full));
         }
-        let body = read_body(body, REQUEST_BYTES_MAX).await?;
-        Ok(self.forwarder.forward(Request::from_parts(head, body)).await)
+        Ok(self.forwarder.forward(Request::from_parts(head, Either::Left(body))).await)
     }
 }
 
@@ -108,11 +104,11 @@ fn has_loopback_host(headers: &HeaderMap) -> bool {
     })
 }
 
-async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Rejection> {
-    match timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
+async fn read_call(body: Incoming) -> Result<Bytes, Rejection> {
+    match timeout(READ_TIMEOUT, Limited::new(body, CALL_BYTES_MAX).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err((StatusCode::PAYLOAD_TOO_LARGE, format!("the request's body must not exceed {bytes_max} bytes")))
+            Err((StatusCode::PAYLOAD_TOO_LARGE, format!("the request's body must not exceed {CALL_BYTES_MAX} bytes")))
         }
         _ => Err((StatusCode::BAD_REQUEST, "the request's body did not arrive completely".to_owned())),
     }
