@@ -1,7 +1,8 @@
 //! The cursor of the table's streaming destination, such as a Kinesis stream.
 //!
-//! The change log keeps every record after the cursor, with both images. The backlog never throttles the table: the
-//! service that delivers the records must disable a destination that is too far behind.
+//! The change log keeps every record after the cursor, with both images. The backlog never throttles a client's table:
+//! the service that delivers the records must disable a destination that is too far behind. A system table refuses
+//! writes instead, because its destination must miss no change.
 
 #[cfg(test)]
 mod tests;
@@ -10,11 +11,13 @@ use crate::{
     change_log::changes_after,
     command::{Answer, Read, Write},
     evaluate::{EvalContext, EvalReader, Outcome},
+    global_indexes::CHANGE_LOG_BYTES_MAX,
     keys::tag,
     parts::{ApplyContext, InFlight, Merge, Part, PartChange, Split, stored},
     state::{PartitionState, Progress, ReadState},
 };
 use serde::{Deserialize, Serialize};
+use stator_catalog::SystemTable;
 use stator_changelog::SequenceNumber;
 use stator_commands::{
     EntryNumber, Refusal, Reply,
@@ -64,6 +67,14 @@ impl EvalReader<'_> {
     /// Returns whether a write needs a change record for the streaming destination.
     pub(crate) fn has_destination(&self) -> bool {
         of(self.state()).cursor.is_some() || self.in_flight().destination.0.is_some()
+    }
+
+    /// Refuses the writes of a system table whose streaming destination is too far behind.
+    pub(crate) fn check_destination_backlog(&self) -> Result<(), Refusal> {
+        let is_behind = |cursor| self.state().change_log().bytes_after(cursor) >= CHANGE_LOG_BYTES_MAX;
+        let is_full = of(self.state()).cursor.is_some_and(is_behind)
+            && self.state().description().is_some_and(|table| SystemTable::is_name(&table.name));
+        if is_full { Err(Refusal::ChangeLogFull) } else { Ok(()) }
     }
 }
 

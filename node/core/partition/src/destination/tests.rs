@@ -42,6 +42,20 @@ fn set_ignores_old_versions_and_keeps_an_existing_cursor() {
 }
 
 #[test]
+fn full_backlog_refuses_the_writes_of_a_system_table_but_not_those_of_a_clients_table() {
+    for (name, refusal) in [("stator:objects", Some(Refusal::ChangeLogFull)), ("orders", None)] {
+        let mut leader = Leader::of(stator_catalog::TableDescription { name: name.to_owned(), ..table(false, false) });
+        leader.write(&set(1, true)).unwrap();
+        leader.write(&command("put a=1")).unwrap();
+        leader.replica.state.progress.change_bytes = CHANGE_LOG_BYTES_MAX - 1;
+        leader.write(&command("put a=2")).unwrap();
+        assert_eq!(leader.write(&command("put a=3")).err(), refusal);
+        leader.write(&DestinationChange::Advance(SequenceNumber(2)).into()).unwrap();
+        leader.write(&command("put a=4")).unwrap();
+    }
+}
+
+#[test]
 fn close_is_refused_until_the_destination_is_disabled() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&set(1, true)).unwrap();

@@ -137,6 +137,7 @@ impl<'a> EvalReader<'a> {
     pub fn check_change_log_quota(&self) -> Result<(), Refusal> {
         let state = self.base.state;
         state.parts.check_change_log_quota(&state.change_log())?;
+        self.check_destination_backlog()?;
         if self.base.is_stream_full && state.parts.streams.is_enabled() { Err(Refusal::StreamFull) } else { Ok(()) }
     }
 
