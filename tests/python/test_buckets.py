@@ -196,9 +196,12 @@ def test_multipart_upload_joins_uploaded_and_copied_parts(s3, other, bucket, kin
     for code, wrong in [("InvalidPartOrder", parts[::-1]), ("InvalidPart", [parts[0] | {"ETag": '"0"'}])]:
         with refused(code):
             s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": wrong})
+    with refused("BadDigest", "x-amz-checksum-type"):
+        other_kind = "FULL_OBJECT" if kind == "COMPOSITE" else "COMPOSITE"
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, ChecksumType=other_kind)
     digests = b"".join(base64.b64decode(part["ChecksumCRC32"]) for part in parts)
     for client in s3, other:
-        done = client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        done = client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, ChecksumType=kind)
         assert done["ChecksumCRC32"] == (crc32(digests) + "-2" if kind == "COMPOSITE" else crc32(first + last))
         assert done["ETag"].endswith('-2"')
     assert read(other, bucket, "big") == first + last
@@ -217,6 +220,12 @@ def test_upload_id_is_valid_only_for_its_bucket_and_key_until_it_is_aborted(s3, 
     s3.abort_multipart_upload(**upload)
     with refused("NoSuchUpload"):
         s3.list_parts(**upload)
+
+
+def test_create_multipart_upload_announces_its_abort_after_seven_days(s3, bucket):
+    created = s3.create_multipart_upload(Bucket=bucket, Key="a")
+    (listed,) = s3.list_multipart_uploads(Bucket=bucket)["Uploads"]
+    assert created["AbortDate"] == listed["Initiated"] + timedelta(days=7)
 
 
 def test_cors_rules_decide_preflights_and_add_headers_to_replies(s3, bucket):

@@ -109,6 +109,15 @@ def test_unmounted_store_fails_uploads_and_is_reported_until_it_returns(nodes, t
     assert s3.get_object(**AT)["Body"].read() == b"new"
 
 
+def test_status_names_the_store_once_there_is_a_bucket_and_then_its_totals(nodes, tmp_path):
+    cluster = clusters.start(nodes(1, "--time-scale", 600, "--object-store", tmp_path / "store"))
+    (node,) = cluster.nodes
+    assert "the objects of" not in str(node.status()["notices"])
+    with_bucket(cluster).put_object(**AT, Body=b"data")
+    line = f"the objects of 1 bucket are in {tmp_path / 'store'}; 1 object and 20 B at the last garbage collection"
+    wait_until(lambda: line in node.status()["notices"], description="the totals")
+
+
 def test_store_inside_an_outside_bucket_is_hidden_and_one_inside_the_archive_is_refused(nodes, tmp_path):
     settings = ["--object-store", tmp_path / "buckets/outside/objects", "--buckets", tmp_path / "buckets"]
     cluster = clusters.start(nodes(1, *settings))

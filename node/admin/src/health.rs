@@ -121,13 +121,14 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     let discarding = Vec::from_iter(discard_warning(node, &discards, now_ms));
     let (missing_runtimes, other_versions) = runtimes::problems(node, &catalog, &admin.runner);
     let time_scale = Vec::from_iter(time_scale_notice(admin));
+    let store = Vec::from_iter(object_store_notice(admin, &catalog));
     let (archive_failure, objects) =
         tokio::join!(own_failure(&admin.node, &admin.archive, &catalog, probe), admin.objects.warning());
     let objects = Vec::from_iter(objects.map(|warning| format!("on node {node}, {warning}")));
     NodeHealth {
         warnings: [own_warnings(admin), objects, admin.links.replica_warnings(&catalog), discarding, missing_runtimes]
             .concat(),
-        notices: [own_notices(admin), discard_notices(node, &discards), time_scale, other_versions].concat(),
+        notices: [own_notices(admin), discard_notices(node, &discards), time_scale, other_versions, store].concat(),
         lacks_archive: AcceleratorView(&catalog).is_storage_node(admin.node.id()).then_some(admin.archive.is_default),
         unreachable_regions: admin.links.unreachable().into_iter().collect(),
         unresponsive_nodes_ms: unresponsive.map(|(node, ago)| (node.0, ago.as_millis() as u64)).collect(),
@@ -162,6 +163,12 @@ fn own_warnings(admin: &Administration) -> Vec<String> {
     let refusal = admin.runner.known_sandbox_error().map(|refusal| refusal.to_string());
     warnings.extend(refusal.map(|text| text.replacen("this node", &format!("node {node}"), 1)));
     warnings
+}
+
+/// Only the catalog's leader describes the store, because it collects the garbage and so knows the totals.
+fn object_store_notice(admin: &Administration, catalog: &Catalog) -> Option<String> {
+    let buckets = catalog.section::<stator_s3_model::state::Buckets>().iter().count() as u64;
+    (buckets > 0 && admin.node.leads_catalog()).then(|| admin.objects.describe(buckets))
 }
 
 fn time_scale_notice(admin: &Administration) -> Option<String> {

@@ -242,7 +242,7 @@ const TAGGING: ServiceDefinition =
 const OBJECT_EVENTS: ServiceDefinition = ServiceDefinition {
     register_sections: Some(stator_object_events_service::state::register),
     start_jobs: Some(|on| {
-        let buckets = on.backends.archive.buckets.clone();
+        let buckets = (on.backends.archive.buckets.clone(), on.backends.objects.as_deref());
         stator_object_events_service::start_jobs(on.jobs, on.messaging, buckets, on.registry);
     }),
     add_handler: Some(|all, on| {

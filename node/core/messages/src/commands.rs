@@ -328,7 +328,7 @@ pub enum Priority {
     /// nothing may add it until the quota is used up.
     Forwarded,
     /// The quota does not apply. Use it only for small state of a bounded number of entities, such as the position of a
-    /// reader, which must go on reading while the nodes are full.
+    /// reader, which must go on reading while the nodes are full. Or use it for messages that were admitted earlier.
     Exempt,
 }
 

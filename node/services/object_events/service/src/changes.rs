@@ -2,6 +2,7 @@
 //!
 //! Each partition's leader reads its log by the cursor of the streaming destination, and appends the events to the
 //! entities of their buckets. An entity recognizes a change by its sequence number, so a new leader doubles none.
+//! While an event cannot be stored, the cursor stays. The partition refuses writes once its log is full.
 
 use crate::{
     entity::{SETTINGS, event_message},
@@ -21,7 +22,7 @@ use stator_commands::{
 };
 use stator_item::{TableId, row::decode_item};
 use stator_jobs::{Consumer, Job, PartitionLeader, Scan, WorkSource, change_catalog};
-use stator_messages::{Append, Appended, BATCH_MAX, EntityId, NewMessage, Origin};
+use stator_messages::{Append, Appended, BATCH_MAX, Commit, EntityId, NewMessage, Origin, Priority};
 use stator_messaging::{Messages, MessagesError};
 use stator_partition::destination;
 use stator_s3_store::{OBJECTS, Operation, StoredObject};
@@ -30,8 +31,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const ENABLE: DestinationChange = DestinationChange::Set { version: 1, is_enabled: true };
 /// The size of the changes in one batch. It is small, because the batch is converted on an async worker.
 const READ_BYTES_MAX: u64 = 256 << 10;
-/// The size of a partition's waiting changes from which those that cannot be stored are discarded.
-const BACKLOG_BYTES_MAX: u64 = 256 << 20;
 /// The time between two updates of a partition's cursor.
 const SAVE_INTERVAL: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,33 +108,34 @@ impl Consumer for Changes {
 impl Changes {
     /// Stores the events of `records` in the entities of their buckets.
     async fn send(&self, leader: &PartitionLeader, records: &[ChangeRecord]) -> Result<(), SessionError> {
-        let is_over_limit = leader.replica.applied(destination::backlog_bytes).is_some_and(|it| it > BACKLOG_BYTES_MAX);
         // This node's copy may lack a rule that was acknowledged before the write.
-        let catalog = match self.node.fresh_catalog(self.node.deadline(TIMEOUT)).await {
-            Some(catalog) => catalog,
-            None if is_over_limit => self.node.catalog(),
-            None => return Err(SessionError::NoCatalog),
-        };
+        let catalog = self.node.fresh_catalog(self.node.deadline(TIMEOUT)).await.ok_or(SessionError::NoCatalog)?;
         // `stator recover` can make a partition use its sequence numbers again.
         let sender = [recovery_epoch(&catalog), leader.replica.description().id.0].map(u64::to_be_bytes).concat();
         for (entity, (name, messages)) in messages_by_bucket(&catalog, &sender.into(), records) {
             for part in messages.chunks(BATCH_MAX) {
-                let discard = |reason, count: usize, detail: &dyn std::fmt::Display| {
-                    self.node.environment().discard(("bucket", name), reason, count as u64, detail);
-                };
-                let append = Append { settings: Some(SETTINGS), settings_version: None, messages: part.to_vec() };
-                match self.messages.append(entity, append, self.node.deadline(TIMEOUT)).await {
-                    Ok(all) => {
-                        let count = all.iter().filter(|one| **one == Appended::TooOld).count();
-                        discard("expired", count, &"the events could not be stored for 14 days");
-                    }
-                    // A full bucket must not hold back the other buckets of the partition.
-                    Err(error) if error.is_full() || is_over_limit => discard("unavailable", part.len(), &error),
-                    Err(error) => return Err(error.into()),
-                }
+                let expired = self.store(entity, part).await?.iter().filter(|one| **one == Appended::TooOld).count();
+                let detail = "the events could not be stored for 14 days";
+                self.node.environment().discard(("bucket", name), "expired", expired as u64, &detail);
             }
         }
         Ok(())
+    }
+
+    /// Stores events even beyond the quota, because their writes were admitted under it, and because one bucket must not
+    /// hold back the events of the others. Only a commit can do that.
+    async fn store(&self, entity: EntityId, events: &[NewMessage]) -> Result<Vec<Appended>, MessagesError> {
+        let by = self.node.deadline(TIMEOUT);
+        let append = Append { settings: Some(SETTINGS), settings_version: None, messages: events.to_vec() };
+        match self.messages.append(entity, append, by).await {
+            Err(MessagesError::Refused(stator_messages::Refusal::QuotaExceeded)) => {}
+            outcome => return outcome,
+        }
+        let state_version = self.messages.read(entity, Vec::new(), by).await?.map_or(0, |it| it.header.state_version);
+        let (create, messages, priority) = (Some(SETTINGS), events.to_vec(), Priority::Exempt);
+        self.messages
+            .commit(entity, Commit { create, state_version, messages, priority, ..Commit::default() }, by)
+            .await
     }
 }
 
@@ -163,18 +163,22 @@ fn messages_by_bucket<'a>(
     all
 }
 
+pub(crate) fn event_type_of(operation: Operation) -> EventType {
+    match operation {
+        Operation::Put => EventType::Put,
+        Operation::Post => EventType::Post,
+        Operation::Copy => EventType::Copy,
+        Operation::CompleteMultipartUpload => EventType::CompleteMultipartUpload,
+    }
+}
+
 /// Returns the id of a change's bucket, and its event without the bucket's name. A change of tags has no event.
 fn event_of(record: &ChangeRecord) -> Option<(u128, ObjectEvent)> {
     let object = |image: &Option<bytes::Bytes>| StoredObject::from_item(&decode_item(image.as_ref()?).ok()?);
     let (id, event) = match (object(&record.old_image), object(&record.new_image)) {
         (Some(old), Some(new)) if old.summary.version == new.summary.version => return None,
         (_, Some(StoredObject { bucket, summary, origin, .. })) => {
-            let event_type = match origin.operation {
-                Operation::Put => EventType::Put,
-                Operation::Post => EventType::Post,
-                Operation::Copy => EventType::Copy,
-                Operation::CompleteMultipartUpload => EventType::CompleteMultipartUpload,
-            };
+            let event_type = event_type_of(origin.operation);
             let event = ObjectEvent::new("", &summary.key, event_type, Some((summary.size, summary.etag)));
             let [principal, source_address] =
                 [origin.principal, origin.address].map(|it| (!it.is_empty()).then_some(it));
@@ -188,8 +192,9 @@ fn event_of(record: &ChangeRecord) -> Option<(u128, ObjectEvent)> {
 }
 
 /// Makes the partitions keep all later changes, and waits until the earlier ones have their events, so that each write
-/// follows the rules of its time. A backlog does not fail the call, because rules must remain removable.
-pub async fn drain_changes(messages: &Messages, client: &Arc<dyn PartitionClient>) -> Result<(), Refusal> {
+/// follows the rules of its time. Returns whether they have. A backlog is no error, because rules must remain
+/// removable.
+pub async fn drain_changes(messages: &Messages, client: &Arc<dyn PartitionClient>) -> Result<bool, Refusal> {
     let (tables, by) = (&messages.tables, messages.deadline(DRAIN_TIMEOUT));
     let table = system_table(&**tables, OBJECTS, messages.deadline(TIMEOUT)).await;
     let table = table.map_err(|error| Refusal::Unavailable(error.to_string()))?;
@@ -205,12 +210,12 @@ pub async fn drain_changes(messages: &Messages, client: &Arc<dyn PartitionClient
             });
         }
         if is_drained {
-            return Ok(());
+            return Ok(true);
         }
         messages.environment.sleep(DRAIN_POLL_INTERVAL).await;
     }
-    tracing::warn!("changing the rules of a bucket while earlier changes of objects wait for their events");
-    Ok(())
+    tracing::warn!("the rules of a bucket are due to change while earlier writes wait for their events");
+    Ok(false)
 }
 
 /// Removes the [obsolete](Bucket::is_obsolete) settings of buckets.
@@ -230,7 +235,9 @@ impl Job for Changes {
         if !self.due(&self.node.catalog()).contains(id) {
             return Ok(());
         }
-        drain_changes(&self.messages, &self.node.partition_client()).await?;
+        if !drain_changes(&self.messages, &self.node.partition_client()).await? {
+            return Err(Refusal::Unavailable("the bucket's last writes may still wait for their events".to_owned()));
+        }
         let change = BucketChange { name: id.0.clone(), update: BucketUpdate::RemoveObsolete, random: 0 };
         change_catalog(&self.node, change.into()).await
     }

@@ -1,5 +1,7 @@
 //! Failure scenarios of polling and delivery, on three real nodes with paused time.
 
+mod own_buckets;
+
 use crate::{
     handler::webhook::{self, CatalogRefresher, UNVERIFIED_REQUESTS_MAX},
     listing::{ListingError, OBJECTS_MAX},
@@ -129,7 +131,7 @@ impl Fixture {
         let nodes = TestNodes::start(3, move |jobs, registry| {
             let mut messaging = Messaging::new(jobs, &Settings { quota_bytes, ..Settings::default() }, registry);
             messaging.add_target("sqs", shared.clone());
-            crate::start_jobs(jobs, &mut messaging, shared.clone(), registry);
+            crate::start_jobs(jobs, &mut messaging, (shared.clone(), None), registry);
             let poller = Poller::new(messaging.messages.clone(), shared.clone());
             messaging.start(jobs, registry);
             poller

@@ -19,6 +19,7 @@ use stator_s3_model::{
 use stator_s3_store::{
     ChecksumAlgorithm, CompletedPart, Completion, PARTS_MAX, StoreError, Upload, UploadChecksum, UploadId,
 };
+use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) fn parse_upload_id(text: &str) -> Answer<UploadId> {
     Ok(UploadId::from_str_radix(text, 16).map_err(|_| StoreError::NoSuchUpload)?)
@@ -57,7 +58,9 @@ pub(crate) async fn create_upload(request: &Request<'_>) -> Answer<Reply> {
     let id = element("UploadId", format!("{:032x}", upload.id));
     let mut reply =
         document("InitiateMultipartUploadResult", [element("Bucket", &bucket.name), element("Key", &input.key), id]);
-    add_headers(&mut reply, [ENCRYPTION]);
+    let abort_date =
+        httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(store.abort_time_ms(upload.created_ms)));
+    add_headers(&mut reply, [ENCRYPTION, ("x-amz-abort-date", &abort_date)]);
     if let Some(UploadChecksum { algorithm, is_full_object }) = checksum {
         add_headers(&mut reply, [("x-amz-checksum-algorithm", algorithm.name())]);
         add_headers(&mut reply, [("x-amz-checksum-type", type_name(is_full_object))]);
@@ -140,7 +143,13 @@ pub(crate) async fn copy_part(request: &Request<'_>) -> Answer<Reply> {
 /// A missing upload is left to the store, which lets the retry of a successful request succeed.
 pub(crate) async fn complete_upload(request: &Request<'_>) -> Answer<Reply> {
     let (input, bucket) = (request.input, request.bucket().await?);
-    let store = request.store(authorized_upload(request, &bucket).await?.allowed);
+    let upload = authorized_upload(request, &bucket).await?;
+    let store = request.store(upload.allowed);
+    if let Some((upload, sent)) = upload.resource.as_ref().zip(input.header("x-amz-checksum-type"))
+        && sent != type_name(upload.checksum.is_none_or(|checksum| checksum.is_full_object))
+    {
+        return Err(S3Error::new(400, "BadDigest", "The upload was created with another x-amz-checksum-type."));
+    }
     let parts = {
         let root = Element::root(request.body, "CompleteMultipartUpload")?;
         root.only(&["Part"])?.children.iter().map(completed_part).collect::<Answer<Vec<_>>>()?

@@ -61,7 +61,7 @@ impl From<StoreError> for S3Error {
             StoreError::BadDigest => (400, "BadDigest"),
             StoreError::RequestTimeout => (400, "RequestTimeout"),
             StoreError::InvalidArgument(_) => (400, "InvalidArgument"),
-            StoreError::SlowDown => (503, "SlowDown"),
+            StoreError::SlowDown | StoreError::EventsWaiting => (503, "SlowDown"),
             StoreError::Damaged(_) => (500, "InternalError"),
             StoreError::Unavailable(_) => (503, "ServiceUnavailable"),
         };

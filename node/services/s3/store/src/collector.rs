@@ -7,6 +7,7 @@
 use crate::{
     BucketId, ObjectStore, Part, StoreError, Upload,
     blob::{Writer, parse_segment_key, segment_key, writer_prefix},
+    expiry::Expiry,
     location::store_failed,
     rows::{Collection, UPLOADS, id_text, object_of, range_of, record_of},
 };
@@ -54,6 +55,7 @@ struct Candidate {
 
 pub(crate) struct Collector {
     store: Arc<ObjectStore>,
+    expiry: Expiry,
     candidates: BTreeMap<u128, Candidate>,
     pass: u32,
     /// When the current pass started, which is before all that it has observed.
@@ -71,7 +73,8 @@ impl ObjectStore {
 
 impl Collector {
     pub fn new(store: Arc<ObjectStore>) -> Collector {
-        Collector { store, candidates: BTreeMap::new(), pass: 0, started: Duration::ZERO, deleting: Duration::ZERO }
+        let (expiry, candidates) = (Expiry::new(&store), BTreeMap::new());
+        Collector { store, expiry, candidates, pass: 0, started: Duration::ZERO, deleting: Duration::ZERO }
     }
 
     async fn run(mut self, node: Arc<Node>) {
@@ -85,6 +88,7 @@ impl Collector {
                 pause = store.environment.clock.elapsed().saturating_sub(self.started + self.deleting) * PAUSE_FACTOR;
             } else {
                 store.metrics.stored_bytes.set(0);
+                *store.usage.lock() = None;
             }
             *store.collection_failure.lock() = failure;
         }
@@ -95,7 +99,9 @@ impl Collector {
         let store = self.store.clone();
         (self.pass, self.started) = (self.pass.wrapping_add(1), store.environment.clock.elapsed());
         self.deleting = Duration::ZERO;
-        let Some(writer) = store.location.start_collection().await? else { return Ok(()) };
+        // An abort fails on a full disk, which the rest of the pass may free.
+        let expired = self.expiry.abort_idle_uploads(&store).await;
+        let Some(writer) = store.location.start_collection().await? else { return expired };
         let (prefix, mut after, mut stored_bytes) = (writer_prefix(writer), None, 0);
         let (mut batch, mut unreferenced) = (BTreeMap::<u128, Listed>::new(), BTreeMap::new());
         loop {
@@ -121,7 +127,9 @@ impl Collector {
         self.sweep(writer, unreferenced).await?;
         self.candidates.retain(|_, candidate| candidate.pass == self.pass);
         store.metrics.stored_bytes.set(stored_bytes as i64);
-        Ok(())
+        let objects = store.rows.count_objects().await?;
+        *store.usage.lock() = Some((objects, stored_bytes));
+        expired
     }
 
     /// Returns those blobs of one bucket that no row names. Also deletes the bucket's obsolete rows.

@@ -9,6 +9,7 @@ mod checksum;
 mod collector;
 #[cfg(test)]
 mod encodings;
+mod expiry;
 pub mod fuzz;
 mod listing;
 mod location;
@@ -22,6 +23,7 @@ mod types;
 
 pub use checksum::{Checksum, ChecksumAlgorithm};
 pub use collector::Retention;
+pub use objects::Admission;
 pub use rows::OBJECTS;
 pub use transfer::Written;
 pub use types::*;
@@ -33,7 +35,10 @@ use prometheus_client::{
     registry::Registry,
 };
 use rows::Rows;
-use stator_cluster::system_tables::SystemItems;
+use stator_cluster::{
+    admin::{Size, text},
+    system_tables::SystemItems,
+};
 use stator_environment::{Environment, Objects};
 use std::{
     sync::{Arc, OnceLock},
@@ -51,12 +56,19 @@ pub struct Settings {
     /// How long unreferenced bytes wait for a late commit, and then again for their readers. An upload fails if it
     /// makes no progress for half of this time.
     pub grace_period: Duration,
+    /// The time without a new part after which the garbage collector aborts a multipart upload.
+    pub upload_idle_max: Duration,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
         let (collection_interval, grace_period) = (Duration::from_secs(600), Duration::from_secs(3_600));
-        Settings { is_local: false, collection_interval, grace_period }
+        Settings {
+            is_local: false,
+            collection_interval,
+            grace_period,
+            upload_idle_max: Duration::from_secs(7 * 86_400),
+        }
     }
 }
 
@@ -67,6 +79,7 @@ stator_environment::metrics! {
         failures: Counter => "Reads and writes of the store that failed, or that found missing or damaged bytes",
         refused_transfers: Counter => "Uploads and downloads that were refused for lack of memory",
         deleted_bytes: Counter => "Unreferenced bytes that the garbage collector has deleted",
+        expired_uploads: Counter => "Multipart uploads that the garbage collector has aborted, because they were idle",
         stored_bytes: Gauge => "Bytes that the cluster may delete one day, at this node's last garbage collection",
     }
 }
@@ -81,6 +94,9 @@ pub struct ObjectStore {
     transfers: Arc<Transfers>,
     metrics: Arc<Metrics>,
     retention: OnceLock<Arc<dyn Retention>>,
+    admission: OnceLock<Arc<dyn Admission>>,
+    /// The number of objects and the stored bytes at this node's last garbage collection.
+    usage: Mutex<Option<(u64, u64)>>,
     /// Why this node's last garbage collection failed.
     collection_failure: Mutex<Option<StoreError>>,
 }
@@ -105,6 +121,8 @@ impl ObjectStore {
             rows,
             metrics,
             retention: OnceLock::new(),
+            admission: OnceLock::new(),
+            usage: Mutex::default(),
             collection_failure: Mutex::default(),
         })
     }
@@ -112,6 +130,20 @@ impl ObjectStore {
     /// Makes the garbage collector keep the bytes that backups name. Only the first call has an effect.
     pub fn set_retention(&self, retention: Arc<dyn Retention>) {
         self.retention.get_or_init(|| retention);
+    }
+
+    /// Lets `admission` refuse writes and deletions of objects. Only the first call has an effect.
+    pub fn set_admission(&self, admission: Arc<dyn Admission>) {
+        self.admission.get_or_init(|| admission);
+    }
+
+    /// Returns the store's line of `stator status`. It has totals if this node has collected garbage.
+    pub fn describe(&self, buckets: u64) -> String {
+        let usage = self.usage.lock().map(|(objects, bytes)| {
+            format!("; {} and {} at the last garbage collection", text::counted(objects, "objects"), Size(bytes))
+        });
+        let (location, buckets) = (self.location.objects.location(), text::counted(buckets, "buckets"));
+        format!("the objects of {buckets} are in {location}{}", usage.unwrap_or_default())
     }
 
     /// Returns what is wrong with this node's access to the store, for `stator status`.
@@ -127,7 +159,7 @@ impl ObjectStore {
     /// Returns why the cluster must not get another node, which is that this node's own disk has objects.
     pub async fn refusal_of_new_node(&self) -> Result<Option<String>, StoreError> {
         let is_alone = self.rows.items.tables.catalog().joined_nodes().count() == 1;
-        let is_refused = self.settings.is_local && is_alone && self.rows.has_objects().await?;
+        let is_refused = self.settings.is_local && is_alone && self.rows.count_objects().await? > 0;
         Ok(is_refused.then(|| {
             format!(
                 "the objects of the cluster's buckets are in {}, which no other node can reach. Stop the cluster's \

@@ -150,6 +150,7 @@ impl ObjectStore {
         // The garbage collector waits only so long for a part that is replaced or aborted after it has been read here.
         let commit_by = self.environment.clock.elapsed() + self.settings.grace_period / 2;
         let upload = self.upload(bucket, key, id).await?;
+        self.admit(bucket, key, Some(completion.origin.operation)).await?;
         let mut stored = BTreeMap::new();
         let keep = |item: &_| record_of(item).map(|part: Part| drop(stored.insert(part.number, part)));
         self.rows.scan(&Collection::parts(bucket), &id_text(id), keep).await?;

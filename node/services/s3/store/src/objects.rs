@@ -1,7 +1,7 @@
 //! The operations on objects, and the deletion of a bucket.
 
 use crate::{
-    BLOB_BYTES_MAX, BucketId, ChecksumAlgorithm, Commit, KEY_BYTES_MAX, ListOptions, Listing, ObjectStore,
+    BLOB_BYTES_MAX, BucketId, ChecksumAlgorithm, Commit, KEY_BYTES_MAX, ListOptions, Listing, ObjectStore, Operation,
     Precondition, StoreError, StoredObject, Summary, Tags, Written,
     blob::{Content, DataKey, sealed_size},
     listing,
@@ -11,7 +11,7 @@ use crate::{
 use bytes::Bytes;
 use futures::{Stream, stream::BoxStream};
 use stator_cluster::system_tables::text;
-use stator_environment::ObjectError;
+use stator_environment::{BoxFuture, ObjectError};
 use stator_expression::Condition;
 use stator_item::{Item, Lineage, Value};
 use std::ops::Range;
@@ -20,6 +20,17 @@ use std::ops::Range;
 /// id while a deletion checks that the bucket is empty, and then `CLOSED` for good.
 const DELETIONS: &str = "deletions";
 const CLOSED: &str = "closed";
+
+/// Decides whether an object may change now.
+pub trait Admission: Send + Sync + 'static {
+    /// `operation` is `None` for a deletion. After an error, the object is unchanged.
+    fn admit<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a str,
+        operation: Option<Operation>,
+    ) -> BoxFuture<'a, Result<(), StoreError>>;
+}
 
 pub(crate) fn check_key(key: &str) -> Result<(), StoreError> {
     if (1..=KEY_BYTES_MAX).contains(&key.len()) {
@@ -90,6 +101,7 @@ impl ObjectStore {
     /// Creates or replaces the object `key` in the bucket for which the bytes were written, atomically.
     pub async fn commit(&self, key: &str, written: Written, commit: Commit) -> Result<StoredObject, StoreError> {
         check_key(key)?;
+        self.admit(written.bucket, key, Some(commit.origin.operation)).await?;
         self.check_committable(&written).await?;
         let Written { size, md5, checksum, bucket, blob, data_key, .. } = written;
         let (modified_ms, version) = (self.environment.clock.wall_ms(), self.environment.random.next_u128());
@@ -101,6 +113,11 @@ impl ObjectStore {
             content: Content { data_key, blobs: vec![blob] },
         };
         self.put_object(&object, &commit.precondition, commit.lineage).await.map(|()| object)
+    }
+
+    pub(crate) async fn admit(&self, bucket: BucketId, key: &str, by: Option<Operation>) -> Result<(), StoreError> {
+        let Some(admission) = self.admission.get() else { return Ok(()) };
+        admission.admit(bucket, key, by).await
     }
 
     pub(crate) async fn check_committable(&self, written: &Written) -> Result<(), StoreError> {
@@ -182,6 +199,7 @@ impl ObjectStore {
         lineage: Lineage,
     ) -> Result<(), StoreError> {
         check_key(key)?;
+        self.admit(bucket, key, None).await?;
         if self.rows.write(&Collection::objects(bucket), key, None, precondition.condition(), lineage).await? {
             return Ok(());
         }

@@ -10,14 +10,14 @@
 
 use crate::{Attributes, BucketId, Origin, Part, StoreError, StoredObject, Summary, Upload, blob::Content};
 use serde::{Deserialize, Serialize};
-use stator_catalog::SystemTable;
+use stator_catalog::{KeySpan, SystemTable};
 use stator_cluster::{
     Consistency, Deadline,
     system_tables::{SystemItems, text},
 };
 use stator_commands::{
     Ask, Refusal,
-    items::{Count, Delete, ItemsAs, Page, PageRange, Put, WriteOptions},
+    items::{Count, Delete, ItemsAs, Page, PageRange, Position, Put, WriteOptions},
 };
 use stator_environment::Environment;
 use stator_expression::{Comparator, Condition, Operand, Path, Projection, RangeCondition, Test};
@@ -36,6 +36,7 @@ pub(crate) const UPLOADS: SystemTable = SystemTable::declare("stator:uploads", t
 /// The attribute with the row's record. For an object, that is its [`Summary`].
 const RECORD: &str = "record";
 const DETAILS: &str = "details";
+const UPLOADS_PREFIX: &str = "uploads/";
 /// The attributes that conditions test.
 pub(crate) const ETAG: &str = "etag";
 pub(crate) const VERSION: &str = "version";
@@ -132,7 +133,7 @@ impl Collection {
     }
 
     pub fn uploads(bucket: BucketId) -> Collection {
-        Collection::named(&format!("uploads/{}", id_text(bucket)))
+        Collection::named(&format!("{UPLOADS_PREFIX}{}", id_text(bucket)))
     }
 
     pub fn parts(bucket: BucketId) -> Collection {
@@ -164,6 +165,25 @@ pub(crate) fn after_prefix(prefix: &str) -> Option<String> {
             text.push(next);
             return Some(text);
         }
+    }
+}
+
+/// The rows of a page, and its last position if more may follow.
+type ReadPage = (Vec<Item>, Option<Position>);
+
+fn first_page(range: PageRange) -> Page {
+    Page {
+        index: IndexNumber::ITEMS,
+        range,
+        after: None,
+        from: None,
+        backward: false,
+        items_max: None,
+        bytes_max: PAGE_BYTES_MAX,
+        filter: None,
+        projection: None,
+        fetch_items: false,
+        items_as: ItemsAs::Encoded,
     }
 }
 
@@ -240,6 +260,7 @@ impl Rows {
         match written {
             Ok(_) => Ok(true),
             Err(Refusal::ConditionFailed { .. }) => Ok(false),
+            Err(Refusal::ChangeLogFull) => Err(StoreError::EventsWaiting),
             Err(refusal) => Err(unavailable(refusal)),
         }
     }
@@ -255,25 +276,31 @@ impl Rows {
         let Some(table) = self.existing_table(rows.table).await? else { return Ok((Vec::new(), None)) };
         let brief = || Projection::of(vec![Path::attribute(SystemTable::RANGE), Path::attribute(RECORD)]);
         let page = Page {
-            index: IndexNumber::ITEMS,
-            range: PageRange::Hash { hash: KeyPart::String(rows.hash.clone()), range },
-            after: None,
-            from: None,
-            backward: false,
             items_max: Some(query.limit.max(1) as u64),
-            bytes_max: PAGE_BYTES_MAX,
-            filter: None,
             projection: query.is_brief.then(brief),
-            fetch_items: false,
-            items_as: ItemsAs::Encoded,
+            ..first_page(PageRange::Hash { hash: KeyPart::String(rows.hash.clone()), range })
         };
-        let page = self.ask(table, &rows.hash, page).await.map_err(unavailable)?;
-        let items = page.items.iter().map(|item| decode_item(item).map_err(unavailable));
-        let mut items = items.collect::<Result<Vec<_>, _>>()?;
-        let next = items.last().filter(|_| page.stopped.is_some()).map(|last| format!("{}\0", range_of(last)));
+        let (mut items, stopped) = self.read(table, &rows.hash, page).await?;
+        let next = items.last().filter(|_| stopped.is_some()).map(|last| format!("{}\0", range_of(last)));
         // The upper bound of `Between` is inclusive.
         items.retain(|item| range_of(item).starts_with(query.prefix));
         Ok((items, next))
+    }
+
+    /// Returns some multipart uploads of any bucket, and the `after` of the next page if more may follow.
+    pub async fn page_of_all_uploads(&self, after: Option<Position>) -> Result<ReadPage, StoreError> {
+        let Some(table) = self.existing_table(UPLOADS).await? else { return Ok((Vec::new(), None)) };
+        let (hash, prefix) = (Path::attribute(SystemTable::HASH), Value::String(UPLOADS_PREFIX.to_owned()));
+        let filter = Some(Condition::test(Test::BeginsWith(Operand::Path(hash), Operand::Value(prefix))));
+        // The table has one partition, so any hash key finds it.
+        self.read(table, UPLOADS_PREFIX, Page { after, filter, ..first_page(PageRange::Span(KeySpan::ALL.into())) })
+            .await
+    }
+
+    async fn read(&self, table: TableId, hash: &str, page: Page) -> Result<ReadPage, StoreError> {
+        let page = self.ask(table, hash, page).await.map_err(unavailable)?;
+        let items = page.items.iter().map(|item| decode_item(item).map_err(unavailable));
+        Ok((items.collect::<Result<_, _>>()?, page.stopped))
     }
 
     /// Calls `visit` for each row whose range key starts with `prefix`, in order. Holds one page at a time.
@@ -304,13 +331,13 @@ impl Rows {
         Ok(())
     }
 
-    /// Returns whether any bucket has an object.
-    pub async fn has_objects(&self) -> Result<bool, StoreError> {
-        let Some(table) = self.existing_table(OBJECTS).await? else { return Ok(false) };
+    /// Returns the number of objects in all buckets.
+    pub async fn count_objects(&self) -> Result<u64, StoreError> {
+        let Some(table) = self.existing_table(OBJECTS).await? else { return Ok(0) };
         let catalog = self.items.tables.catalog();
         let counts = self.items.partition_client.ask_all((&catalog, table), &Count, self.deadline()).await;
         let counts = counts.into_iter().collect::<Result<Vec<_>, _>>().map_err(unavailable)?;
-        Ok(counts.iter().flatten().any(|count| count.items > 0))
+        Ok(counts.iter().flatten().map(|count| count.items).sum())
     }
 
     async fn ask<A: Ask>(&self, table: TableId, hash: &str, command: A) -> Result<A::Answer, Refusal> {

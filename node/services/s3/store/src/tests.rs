@@ -25,7 +25,8 @@ struct Fixture {
 fn store_on(nodes: &TestNodes<()>, objects: Arc<MemoryObjects>, is_local: bool) -> Arc<ObjectStore> {
     let node = nodes.node(1);
     let items = SystemItems { partition_client: node.partition_client(), tables: node.clone() };
-    let settings = Settings { is_local, grace_period: GRACE_PERIOD, ..Settings::default() };
+    let settings =
+        Settings { is_local, grace_period: GRACE_PERIOD, upload_idle_max: 10 * GRACE_PERIOD, ..Settings::default() };
     ObjectStore::new(items, node.environment().clone(), objects, settings, &mut Registry::default())
 }
 
@@ -243,6 +244,38 @@ fn collector_deletes_only_unreferenced_blobs_after_two_grace_periods() {
         assert_eq!(f.segments().len(), 2);
         assert_eq!(f.read(&kept, 0..3).await.unwrap(), b"new");
         assert_eq!(f.read(&f.complete(&open, &[&part]).await.unwrap(), 0..4).await.unwrap(), b"part");
+    });
+}
+
+#[test]
+fn collector_aborts_an_upload_without_new_parts_but_not_after_a_jump_of_the_clock() {
+    with_fixture(async |f| {
+        let (idle, active) = (f.create_upload("a", None).await, f.create_upload("b", None).await);
+        let empty = f.store.create_upload(BUCKET + 1, "c", Attributes::default(), None, String::new()).await.unwrap();
+        let store = f.store.clone();
+        let exists = async |upload: &Upload| store.upload(upload.bucket, &upload.key, upload.id).await.is_ok();
+        let unused = f.put_part(&idle, 1, b"idle").await;
+        f.nodes.set_clocks_ahead(1_000 * 86_400_000);
+        f.collect(3).await;
+        f.nodes.set_clocks_ahead(0);
+        f.collect(8).await;
+        assert!(exists(&idle).await && exists(&empty).await, "one pass has found them idle");
+        let part = f.put_part(&active, 1, b"active").await;
+        f.collect(4).await;
+        assert!(!exists(&empty).await);
+        assert_eq!(f.complete(&idle, &[&unused]).await, Err(StoreError::NoSuchUpload));
+        assert_eq!(f.segments().len(), 1);
+        assert_eq!(f.read(&f.complete(&active, &[&part]).await.unwrap(), 0..6).await.unwrap(), b"active");
+    });
+}
+
+#[test]
+fn description_has_the_totals_of_the_last_collection() {
+    with_fixture(async |f| {
+        f.put("a", b"1").await;
+        assert_eq!(f.store.describe(2), format!("the objects of 2 buckets are in {}", f.objects.location()));
+        f.collect(1).await;
+        assert!(f.store.describe(2).ends_with("; 1 object and 17 B at the last garbage collection"));
     });
 }
 

@@ -52,6 +52,12 @@ pub enum StoreError {
     InvalidArgument(String),
     #[error("this node has no memory for another transfer of this bucket: try again")]
     SlowDown,
+    /// The write had no effect, because its event could have been lost.
+    #[error(
+        "too many events of objects are undelivered, or the quota of messages is used up: try again. `stator status` \
+         names the cause"
+    )]
+    EventsWaiting,
     /// The bytes of an object are missing from the store, or fail their authentication.
     #[error("{0}")]
     Damaged(String),
