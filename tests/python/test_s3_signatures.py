@@ -128,6 +128,16 @@ def test_put_with_a_wrong_secret_hash_or_unsigned_header_stores_nothing(server, 
     assert content(s3, "refused") is None
 
 
+def test_document_with_a_wrong_hash_is_refused_like_an_upload(server):
+    request, _ = signed_put(server, "a?tagging", sha256(b"signed"))
+    assert code(requests.put(request.url, b"forged", headers=dict(request.headers))) == "XAmzContentSHA256Mismatch"
+
+
+def test_upload_that_names_an_algorithm_without_a_checksum_gets_one(server):
+    request, _ = signed_put(server, "algorithm", sha256(b""), {"x-amz-sdk-checksum-algorithm": "CRC32"})
+    assert requests.put(request.url, b"", headers=dict(request.headers)).headers["x-amz-checksum-crc32"] == "AAAAAA=="
+
+
 def test_signed_chunks_are_stored_only_unchanged_and_complete(server, s3):
     chunks = [os.urandom(200_000), b"tail", b""]
     headers = {"Content-Encoding": "aws-chunked", "x-amz-decoded-content-length": "200004"}

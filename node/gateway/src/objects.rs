@@ -157,7 +157,7 @@ impl Receiver<'_> {
         let bytes_max = if is_unsigned { bytes_max.min(UNSIGNED_BYTES_MAX) } else { bytes_max };
         let sent = self.read(bytes_max, &mut reservation).await.map_err(|error| gateway.body_refusal(error))?;
         gateway.metrics.received_bytes.inc_by(sent.len() as u64);
-        let bytes = decode(sent, decoder).map_err(|error| Error::validation(error.to_string()))?;
+        let bytes = decode(sent, decoder).map_err(Error::Payload)?;
         let admitted = match is_unsigned {
             true => gateway.admit_unsigned(RequestBody::new(bytes, reservation))?,
             // The body may have taken minutes to arrive, so the permissions are brought up to date.

@@ -1,6 +1,6 @@
 //! The errors that all services share, and the one wire format of every error.
 
-use crate::render;
+use crate::{render, sigv4::s3::PayloadError};
 
 macro_rules! coral {
     ($name:literal) => {
@@ -75,6 +75,9 @@ pub enum Error {
     /// The request body did not arrive in time. SDKs retry the request.
     #[error("timed out waiting for the request body")]
     RequestTimeout,
+    /// The body of a request for S3 does not match its hash, its length or the signatures of its chunks.
+    #[error("{0}")]
+    Payload(PayloadError),
 }
 
 impl Error {
@@ -141,6 +144,7 @@ impl From<Error> for ErrorResponse {
             Error::RequestTooLarge => ErrorResponse::without_message(413, coral!("RequestEntityTooLargeException")),
             // Use status 503 instead of 408, because boto3 does not retry a 408 unless configured to (see `findings/`).
             Error::RequestTimeout => ErrorResponse::new(503, coral!("RequestTimeoutException"), REQUEST_TIMEOUT),
+            Error::Payload(error) => error.into(),
         }
     }
 }

@@ -40,7 +40,7 @@ impl QueryError {
 impl From<Error> for QueryError {
     fn from(error: Error) -> QueryError {
         let (status, type_name) = match error {
-            Error::Serialization(_) => (400, "MalformedInput"),
+            Error::Serialization(_) | Error::Payload(_) => (400, "MalformedInput"),
             Error::Validation(_) => (400, "ValidationError"),
             Error::UnknownOperation => (400, "InvalidAction"),
             Error::MissingAuthenticationToken => (403, "MissingAuthenticationToken"),

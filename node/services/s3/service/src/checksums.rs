@@ -60,7 +60,10 @@ impl Expected {
             (Some(_), Some(_)) => return Err(invalid_request("Send a checksum as a header or as a trailer.").into()),
             (Some(checksum), None) => Some(checksum.algorithm),
             (None, Some(name)) => Some(parse_algorithm(name.strip_prefix(PREFIX).unwrap_or(name))?),
-            (None, None) => input.header("x-amz-checksum-algorithm").map(parse_algorithm).transpose()?,
+            (None, None) => {
+                let named = input.header("x-amz-checksum-algorithm").or(input.header("x-amz-sdk-checksum-algorithm"));
+                named.map(parse_algorithm).transpose()?
+            }
         };
         // The JavaScript SDK presigns a URL with the CRC32 of an empty body, because it does not know the real one.
         if input.parameter("x-amz-checksum-crc32") == Some("AAAAAA==") {

@@ -109,7 +109,7 @@ operations! {
 }
 
 /// The query parameters that select a feature which is refused, or of which only the absence can be read.
-const REFUSED: [(&str, &str); 27] = [
+const REFUSED: [(&str, &str); 28] = [
     ("abac", "the ABAC setting: a bucket's tags always apply to policies"),
     ("accelerate", "transfer acceleration"),
     ("analytics", "storage class analysis"),
@@ -120,6 +120,7 @@ const REFUSED: [(&str, &str); 27] = [
     ("legal-hold", "object lock"),
     ("lifecycle", "lifecycle rules"),
     ("logging", "server access logs: use the audit log"),
+    ("metadataAnnotationTable", "metadata tables"),
     ("metadataConfiguration", "metadata tables"),
     ("metadataInventoryTable", "metadata tables"),
     ("metadataJournalTable", "metadata tables"),

@@ -5,9 +5,10 @@ use crate::error::{acls_not_supported, invalid_argument, not_implemented};
 use stator_aws::ErrorResponse;
 
 /// The start of a header's name, the one value that is accepted, and the feature that other values ask for.
-const HEADERS: [(&str, Option<&str>, &str); 14] = [
+const HEADERS: [(&str, Option<&str>, &str); 15] = [
     ("x-amz-bucket-namespace", Some("global"), "bucket namespaces"),
     ("x-amz-bucket-object-lock-", Some("false"), "object lock"),
+    ("x-amz-confirm-remove-self-bucket-access", Some("false"), "policies that the root cannot change"),
     ("x-amz-copy-source-server-side-encryption-", None, "encryption with the client's key (SSE-C)"),
     ("x-amz-if-match-", None, "conditions on an object's size or time"),
     ("x-amz-mfa", None, "MFA delete"),
