@@ -203,10 +203,12 @@ fn is_same_origin(head: &request::Parts, origin: &HeaderValue) -> bool {
     page.zip(host).is_some_and(|(page, host)| page.eq_ignore_ascii_case(host))
 }
 
-/// Returns whether the origin is `localhost` or a loopback address, with scheme `http` or `https` and any port.
+/// Returns whether the origin is on this machine, with scheme `http` or `https` and any port. Names below `localhost`
+/// are (RFC 6761), and `stator dev` serves the pages of APIs under them.
 fn is_local_origin(origin: &HeaderValue) -> bool {
     let Ok(origin) = Uri::try_from(origin.as_bytes()) else { return false };
-    matches!(origin.scheme_str(), Some("http" | "https")) && origin.host().is_some_and(is_loopback)
+    let is_local = |host: &str| is_loopback(host) || host.ends_with(".localhost");
+    matches!(origin.scheme_str(), Some("http" | "https")) && origin.host().is_some_and(is_local)
 }
 
 /// Returns whether a URL host is `localhost` or a loopback address. IPv6 addresses are in brackets.
@@ -265,6 +267,7 @@ mod tests {
         for origin in [
             "http://localhost:4200",
             "https://localhost",
+            "http://a.execute-api.us-east-1.localhost:8400",
             "http://127.0.0.1:8000",
             "http://[::1]:3000",
             "https://a.example",
@@ -275,6 +278,8 @@ mod tests {
             "http://a.example",
             "https://a.example:8443",
             "https://localhost.a.example",
+            "https://a.localhost.a.example",
+            "https://notlocalhost",
             "https://127.0.0.1.a.example",
             "http://10.0.0.1",
             "chrome-extension://localhost",
