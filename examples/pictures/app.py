@@ -66,13 +66,13 @@ def thumbnail(event, context):
         row, small = {"user": user, "id": picture_id, "uploaded": record["eventTime"]}, io.BytesIO()
         original = s3.get_object(Bucket=PICTURES, Key=key)["Body"].read()
         try:
-            picture = ImageOps.exif_transpose(Image.open(io.BytesIO(original))).convert("RGB")
+            picture = ImageOps.exif_transpose(Image.open(io.BytesIO(original))).convert("RGBA")
         except (OSError, Image.DecompressionBombError):
             # A retry would not help. The row without a size tells the page.
             print(f"{key} is not a picture")
         else:
             row["width"], row["height"] = picture.size
             picture.thumbnail(THUMBNAIL_SIZE)
-            picture.save(small, "JPEG")
-            s3.put_object(Bucket=THUMBNAILS, Key=key, Body=small.getvalue(), ContentType="image/jpeg")
+            picture.save(small, "WEBP")
+            s3.put_object(Bucket=THUMBNAILS, Key=key, Body=small.getvalue(), ContentType="image/webp")
         table.put_item(Item=row)

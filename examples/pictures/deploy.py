@@ -1,5 +1,6 @@
 """Deploys the example, and prints its URL. Run it again to deploy a change. It needs boto3 and pip."""
 
+import argparse
 import contextlib
 import json
 import os
@@ -17,14 +18,16 @@ FOLDER = Path(__file__).resolve().parent
 NAME, PICTURES, THUMBNAILS, STAGE = "pictures", "pictures", "thumbnails", "app"
 PILLOW = "pillow==13.0.0"
 EXISTS = ("BucketAlreadyOwnedByYou", "EntityAlreadyExists", "ResourceConflictException", "ResourceInUseException")
+MISSING = ("NoSuchBucket", "NoSuchEntity", "ResourceNotFoundException")
+LOGGING_POLICY = "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"
 
 
 @contextlib.contextmanager
-def unless_it_exists():
+def ignoring(codes):
     try:
         yield
     except ClientError as error:
-        if error.response["Error"]["Code"] not in EXISTS:
+        if error.response["Error"]["Code"] not in codes:
             raise
 
 
@@ -54,7 +57,7 @@ def create_pool():
 def create_table():
     """Returns the table's ARN."""
     database = boto3.client("dynamodb")
-    with unless_it_exists():
+    with ignoring(EXISTS):
         database.create_table(
             TableName=NAME,
             BillingMode="PAY_PER_REQUEST",
@@ -73,7 +76,7 @@ def create_role(table_arn):
     """Returns the ARN of the functions' role. A presigned URL allows at most what this role may do."""
     iam = boto3.client("iam")
     trust = policy({"Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"})
-    with unless_it_exists():
+    with ignoring(EXISTS):
         iam.create_role(RoleName=NAME, AssumeRolePolicyDocument=trust)
     objects = [f"arn:aws:s3:::{bucket}/*" for bucket in (PICTURES, THUMBNAILS)]
     grants = policy(
@@ -81,7 +84,7 @@ def create_role(table_arn):
         {"Action": ["s3:GetObject", "s3:PutObject"], "Resource": objects},
     )
     iam.put_role_policy(RoleName=NAME, PolicyName=NAME, PolicyDocument=grants)
-    iam.attach_role_policy(RoleName=NAME, PolicyArn="arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole")
+    iam.attach_role_policy(RoleName=NAME, PolicyArn=LOGGING_POLICY)
     return iam.get_role(RoleName=NAME)["Role"]["Arn"]
 
 
@@ -108,7 +111,7 @@ def create_function(handler, code, settings):
 
 
 def permit(function_arn, principal, source_arn):
-    with unless_it_exists():
+    with ignoring(EXISTS):
         boto3.client("lambda").add_permission(
             FunctionName=function_arn,
             StatementId=NAME,
@@ -142,13 +145,11 @@ def create_api(function_arn, pool_arn):
     return f"{endpoint}/{STAGE}/"
 
 
-def main():
-    if "AWS_ENDPOINT_URL" not in os.environ:
-        sys.exit("Set AWS_ENDPOINT_URL to a node's address. Without it, the example would be deployed to AWS.")
+def deploy():
     print("Deploying the pictures...", file=sys.stderr)
     s3, (pool_arn, client_id), code = boto3.client("s3"), create_pool(), package()
     for bucket in (PICTURES, THUMBNAILS):
-        with unless_it_exists():
+        with ignoring(EXISTS):
             s3.create_bucket(Bucket=bucket)
     variables = {"TABLE": NAME, "PICTURES": PICTURES, "THUMBNAILS": THUMBNAILS, "CLIENT_ID": client_id}
     settings = {
@@ -168,6 +169,44 @@ def main():
     uploads = {"AllowedMethods": ["POST"], "AllowedOrigins": [f"{url.scheme}://{url.netloc}"]}
     s3.put_bucket_cors(Bucket=PICTURES, CORSConfiguration={"CORSRules": [uploads]})
     print(url.geturl())
+
+
+def remove():
+    gateway, cognito, functions, logs, iam = map(boto3.client, ("apigateway", "cognito-idp", "lambda", "logs", "iam"))
+    if api := named(gateway, "get_rest_apis", "items", "name"):
+        gateway.delete_rest_api(restApiId=api["id"])
+    if pool := named(cognito, "list_user_pools", "UserPools", "Name", MaxResults=60):
+        cognito.delete_user_pool(UserPoolId=pool["Id"])
+    for name in (f"{NAME}-api", f"{NAME}-thumbnail"):
+        with ignoring(MISSING):
+            functions.delete_function(FunctionName=name)
+        with ignoring(MISSING):
+            logs.delete_log_group(logGroupName=f"/aws/lambda/{name}")
+    for bucket in map(boto3.resource("s3").Bucket, (PICTURES, THUMBNAILS)):
+        with ignoring(MISSING):
+            bucket.objects.delete()
+            bucket.delete()
+    with ignoring(MISSING):
+        boto3.client("dynamodb").delete_table(TableName=NAME)
+    with ignoring(MISSING):
+        iam.detach_role_policy(RoleName=NAME, PolicyArn=LOGGING_POLICY)
+    with ignoring(MISSING):
+        iam.delete_role_policy(RoleName=NAME, PolicyName=NAME)
+    with ignoring(MISSING):
+        iam.delete_role(RoleName=NAME)
+    print("Removed the example.", file=sys.stderr)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--remove", action="store_true", help="delete the example, with its users and their pictures")
+    action = remove if parser.parse_args().remove else deploy
+    if "AWS_ENDPOINT_URL" not in os.environ:
+        sys.exit("Set AWS_ENDPOINT_URL to a node's address. Without it, this script would call AWS.")
+    try:
+        action()
+    except ClientError as error:
+        sys.exit(str(error))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,10 @@
-"""The example in examples/pictures, in a browser, on three nodes of which one is killed."""
+"""The example in examples/pictures, in a browser: on `stator dev`, and on three nodes of which one is killed."""
 
 import os
 import subprocess
 import sys
 
+import boto3
 import pytest
 from playwright.sync_api import expect
 
@@ -37,7 +38,14 @@ def balanced(tmp_path):
         cluster.kill()
 
 
-def deploy(cluster, port):
+@pytest.fixture
+def dev(tmp_path):
+    cluster = clusters.start(clusters.with_web(clusters.one_node(tmp_path)))
+    yield cluster
+    cluster.kill()
+
+
+def deploy(cluster, port, *options):
     """Runs the example's command, and returns the URL that it prints."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
         "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
@@ -45,7 +53,7 @@ def deploy(cluster, port):
         "AWS_SECRET_ACCESS_KEY": cluster.secret_key,
         "AWS_DEFAULT_REGION": cluster.region,
     }
-    command = [sys.executable, ROOT / "examples/pictures/deploy.py"]
+    command = [sys.executable, ROOT / "examples/pictures/deploy.py", *options]
     return subprocess.check_output(command, env=environment, text=True, timeout=SECONDS_MAX).strip()
 
 
@@ -57,7 +65,7 @@ def press(page, button, result):
 def enter_account(page, url, email):
     page.goto(url)
     page.get_by_label("Email").fill(email)
-    page.get_by_label("Password").fill(PASSWORD)
+    page.get_by_label("Password", exact=True).fill(PASSWORD)
 
 
 def sign_up(page, url, email, mailbox):
@@ -114,6 +122,32 @@ def test_users_see_only_their_own_pictures_and_stay_signed_in_when_their_node_is
     expect_pictures(grace, [700])
 
     assert deploy(cluster, balancers[0].port) == url
+    press(ada, "Sign out", "")
     enter_account(ada, url, "ada@example.com")
     press(ada, "Sign in", "Signed in as ada@example.com.")
     expect_pictures(ada, [600, 512])
+
+
+@pytest.mark.slow
+def test_invited_user_uploads_on_a_development_node_and_removal_leaves_nothing(console, dev):
+    port, page, email = ports(dev.nodes[0])[0], console.page, "ada@example.com"
+    url, console.url = deploy(dev, port), "http://"
+    services = ("cognito-idp", "s3", "lambda")
+    cognito, s3, functions = (boto3.client(name, **dev._settings(0, 3, 60, {})) for name in services)
+    (pool,) = cognito.list_user_pools(MaxResults=2)["UserPools"]
+    cognito.admin_create_user(UserPoolId=pool["Id"], Username=email, TemporaryPassword=PASSWORD)
+    Endpoint(dev, url).wait_for(401, "/pictures")
+    enter_account(page, url, email)
+    press(page, "Sign in", "Your password is temporary. Choose a new one.")
+    page.get_by_label("New password").fill(PASSWORD + "!")
+    press(page, "Set", f"Signed in as {email}.")
+    upload(page, 512)
+    # An expired token is replaced.
+    page.evaluate("sessionStorage.tokens = JSON.stringify({ ...JSON.parse(sessionStorage.tokens), IdToken: 'old' })")
+    page.reload()
+    expect_pictures(page, [512])
+
+    for _ in range(2):
+        deploy(dev, port, "--remove")
+    assert cognito.list_user_pools(MaxResults=2)["UserPools"] == []
+    assert s3.list_buckets()["Buckets"] == functions.list_functions()["Functions"] == []
