@@ -21,7 +21,7 @@ const ATTEMPTS_MAX: usize = 100;
 pub enum BucketsCommand {
     /// Send a bucket's events to a function, a queue, a topic or EventBridge, or stop that
     Notify(NotifyArgs),
-    /// Find a bucket's changes by listing it periodically, which is the default
+    /// Find an outside bucket's changes by listing it periodically, which is the default
     Poll {
         #[command(flatten)]
         bucket: BucketName,
@@ -29,7 +29,7 @@ pub enum BucketsCommand {
         #[arg(long, default_value = "10s", value_name = "TIME", value_parser = time::duration)]
         interval: Duration,
     },
-    /// Let the store send a bucket's events, and print its settings. Revokes the previous token
+    /// Let the store send an outside bucket's events, and print its settings. Revokes the previous token
     Webhook {
         #[command(flatten)]
         bucket: BucketName,
@@ -37,9 +37,9 @@ pub enum BucketsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Stop finding and accepting a bucket's events, but keep its rules
+    /// Stop finding and accepting an outside bucket's events, but keep its rules
     Off(BucketName),
-    /// Show the buckets with their sources, backlogs and rules
+    /// Show the buckets that have events, with their sources, backlogs and rules. `aws s3 ls` shows all
     List {
         /// Print JSON
         #[arg(long)]
@@ -49,7 +49,7 @@ pub enum BucketsCommand {
 
 #[derive(Args, Clone, Debug)]
 pub struct BucketName {
-    /// The name of a bucket of --buckets
+    /// The name of one of the cluster's buckets, or of an outside bucket of --buckets
     #[arg(value_name = "BUCKET", value_parser = parse_bucket)]
     name: String,
 }
