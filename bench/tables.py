@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 NAMES = {"stator": "Stator", "baseline": "baseline", "etcd": "etcd", "redis": "Redis", "mongodb": "MongoDB"}
 NAMES |= {"rabbitmq": "RabbitMQ", "nats": "NATS", "nginx": "nginx", "traefik": "Traefik"}
-NAMES |= {"temporal": "Temporal", "restate": "Restate", "faiss": "FAISS"}
+NAMES |= {"temporal": "Temporal", "restate": "Restate", "faiss": "FAISS", "seaweedfs": "SeaweedFS"}
 UNITS = {
     "per_second": "{:,.0f}/s",
     "cpu_us": "{:,.1f} µs",

@@ -94,6 +94,31 @@ def restore_row(nodes, mib, label=""):
     return Row(label, f"restore-{nodes}-{mib}", "read_per_needed", TIMES, "at most 1.2 ×")
 
 
+def object_rows(store, label, peer, target=""):
+    # Each process, with the other side that also has it.
+    rows, processes = [], {"node": ""} | ({"store": peer} if store == peer else {}) | {"client": peer}
+    for method in ("PUT", "GET"):
+        title, workload = f"{label}: {method}", f"{store}-{method.lower()}"
+        rows += [
+            Row(f"{title}, {name}", f"{workload}-{clients}", "mib_per_second", "{:,.0f} MiB/s", target, True, peer=peer)
+            for clients, name in [(1, "one client"), (4, "four clients")]
+        ]
+        rows += [
+            Row(f"The {process}'s CPU time", f"{workload}-4", f"{process}_cpu_s", "{:.2f} s/GiB", peer=other)
+            for process, other in processes.items()
+        ]
+    title = f"{label}: memory for eight uploads of 1 GiB"
+    return [*rows, Row(title, f"{store}-memory", "growth_mib", "{:,.0f} MiB", "at most 256 MiB")]
+
+
+def route_rows(label, metric):
+    unit, ratio = "{:,.0f} µs", {"has_ratio": True, "divisor": f"plain_{metric}"}
+    return [
+        Row(f"{label}: a plain REST route", "route", f"plain_{metric}", unit),
+        Row(f"{label}: with the authorizer", "route", f"cognito_{metric}", unit, "at most 1.1 × plain", **ratio),
+    ]
+
+
 SECTION_ROWS = {
     "stream-retention": (
         "A stream through three retention periods",
@@ -213,6 +238,25 @@ SECTION_ROWS = {
             *start_rows("python3.14", "Python from a folder"),
             *start_rows("nodejs24.x", "Node.js from a folder"),
             *start_rows("image", "Python from a cached image"),
+        ],
+    ),
+    "objects": (
+        "Objects of 64 MiB, beside the store alone",
+        [
+            *object_rows("seaweedfs", "SeaweedFS", "seaweedfs", "ratio at least 0.7 ×"),
+            *object_rows("folder", "A folder", "files"),
+        ],
+    ),
+    "user-pools": (
+        "The Cognito authorizer, and GetItem at half its top rate during a flood of sign-ins",
+        [
+            *route_rows("CPU time", "cpu_us"),
+            *route_rows("Without the function", "server_cpu_us"),
+            Row("Top rate of GetItem", "top-rate", "per_second", RATE),
+            Row("Quiet p99", "flood", "quiet_p99_ms", "{:,.1f} ms"),
+            Row("p99 in the flood", "flood", "flood_p99_ms", "{:,.1f} ms", "at most 2 × quiet", True, "quiet_p99_ms"),
+            Row("Successful sign-ins", "flood", "sign_ins_per_second", RATE),
+            Row("Throttled sign-ins", "flood", "throttles_per_second", RATE),
         ],
     ),
 }

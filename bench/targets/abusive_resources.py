@@ -104,8 +104,7 @@ class Abuse:
         headers = {"Host": urlsplit(endpoint.url).netloc}
         return {"method": "GET", "url": f"http://{self.cluster.nodes[0].web}", "headers": headers}
 
-    async def _client(self, session, number):
-        await asyncio.sleep(RAMP_SECONDS * number / self.CLIENTS)
+    async def client(self, session, _number):
         while True:
             try:
                 async with session.request(**self.request) as response:
@@ -114,6 +113,10 @@ class Abuse:
             except aiohttp.ClientError:
                 self.statuses["disconnected"] += 1
             await asyncio.sleep(self.PAUSE_SECONDS)
+
+    async def _client(self, session, number):
+        await asyncio.sleep(RAMP_SECONDS * number / self.CLIENTS)
+        await self.client(session, number)
 
     async def _clients(self, stopped):
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
@@ -328,32 +331,34 @@ def top_rate(run):
     return per_second
 
 
+def get_items(run, stator, rate, seconds):
+    """Sends GetItem in an open loop, and returns the latencies of the successful requests in milliseconds."""
+    load = {"endpoints": stator.endpoints, "rate": rate, "item_bytes": ITEM_BYTES}
+    with generator.in_background(run, stator, "get", run.items(ITEMS), seconds=seconds, **load) as latencies:
+        answered = [ms for _, ms in latencies()]
+    # The generator would append the next period's latencies.
+    for path in stator.folder.glob("latencies-*"):
+        path.unlink()
+    return answered
+
+
 def measure(run, stator, name, abuse, rate):
     """Measures a quiet period and an abused one. The well-behaved resource is used in both."""
     seconds, outcomes = max(round(PERIOD_SECONDS * run.scale), 1), []
-    load = {"endpoints": stator.endpoints, "rate": rate, "item_bytes": ITEM_BYTES}
-
-    def get_items(seconds):
-        with generator.in_background(run, stator, "get", run.items(ITEMS), seconds=seconds, **load) as latencies:
-            answered = [ms for _, ms in latencies()]
-        # The generator would append the next period's latencies.
-        for path in stator.folder.glob("latencies-*"):
-            path.unlink()
-        return answered
 
     def probing():
         return repeating(lambda: outcomes.append(probe_error(abuse)), PROBE_PAUSE_SECONDS)
 
     # The first uses start functions and fill caches.
     stator.wait_until(lambda: not probe_error(abuse), "the well-behaved resource")
-    get_items(1)
+    get_items(run, stator, rate, 1)
     with probing():
-        quiet = get_items(seconds)
+        quiet = get_items(run, stator, rate, seconds)
     if any(outcomes):
         raise BenchError(f"{name}: the other resource failed before the abuse: {next(filter(None, outcomes))}")
     outcomes.clear()
     with abuse.running(), probing():
-        abused = get_items(seconds)
+        abused = get_items(run, stator, rate, seconds)
         abuse.exhaust()
         count = len(outcomes)
         # The next use to end may have begun before the share was used up.

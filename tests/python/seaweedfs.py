@@ -17,12 +17,12 @@ STORE_KEY = {"AWS_ACCESS_KEY_ID": "store", "AWS_SECRET_ACCESS_KEY": "secret"}
 class SeaweedFS:
     """One process with a master, a volume server, a filer and an S3 gateway. It reads its settings from `folder`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, volume_mib=16):
         found = subprocess.run([ROOT / "setup/seaweedfs"], stdout=subprocess.PIPE, text=True, check=True).stdout
         names = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
         ports = free_ports(len(names))
         self.command = [f"{found.strip()}/bin/weed", "server", "-s3", "-ip=127.0.0.1", "-dir=.", "-s3.port.iceberg=0"]
-        self.command += ["-master.volumeSizeLimitMB=16", "-volume.max=100", "-volume.minFreeSpace=0"]
+        self.command += [f"-master.volumeSizeLimitMB={volume_mib}", "-volume.max=100", "-volume.minFreeSpace=0"]
         self.command += ["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]
         self.command += [f"-{name}={port}" for name, port in zip(names, ports, strict=True)]
         self.folder, self.endpoint, self.process = folder, f"http://127.0.0.1:{ports[0]}", None
