@@ -210,7 +210,7 @@ pub fn metadata(input: &[u8]) {
     }
     assert!(Lines::decompress("name", input).is_err());
     let lines = Lines::from(input.to_vec());
-    let _ = (lines.decode::<stator_scheduler_service::state::Schedule>(), lines.items());
+    let _ = (lines.decode::<stator_scheduler_service::state::Schedule>(), lines.users(), lines.objects());
     if let Ok(snapshot) = Snapshot::decode(input) {
         let _ = snapshot.events.steps(&stator_catalog::Catalog::default(), true, || 1);
         for table in &snapshot.tables {

@@ -83,6 +83,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "archive", run: disk::archive },
     Target { name: "encryption", run: stator_encryption::fuzz::parse_any },
     Target { name: "metadata", run: disk::metadata },
+    Target { name: "object-store", run: stator_s3_store::fuzz::parse_any },
     Target { name: "frame", run: peer::frame },
 ];
 

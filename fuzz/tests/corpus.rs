@@ -52,6 +52,8 @@ fn corpus_has_inputs_in_the_current_version_of_each_versioned_format() {
     let input = |name: &str| fs::read(corpus().join(name)).expect("the corpus file is readable");
     assert!(decode_row(&input("row/all-types")).is_ok(), "row");
     assert!(decode_record(SequenceNumber(7), &input("record/modify")).is_ok(), "record");
+    stator_assembly::register_catalog_sections();
+    assert!(Catalog::decode(&input("entry/buckets-and-pools")).is_ok(), "buckets and user pools");
     for (name, bytes) in versioned() {
         let path = corpus().join("entry").join(name);
         if std::env::var_os(RENEW).is_some() {

@@ -186,8 +186,11 @@ pub async fn verify_metadata(store: &Store, environment: &Environment) -> Result
             Ok((header, content)) if name.starts_with(SCHEDULES) => {
                 Lines::decompress(&name, &content)?.decode::<Schedule>().map(|_| header)
             }
-            Ok((header, content)) if name.starts_with(USERS) || name.starts_with(OBJECTS) => {
-                Lines::decompress(&name, &content)?.items().map(|_| header)
+            Ok((header, content)) if name.starts_with(USERS) => {
+                Lines::decompress(&name, &content)?.users().map(|_| header)
+            }
+            Ok((header, content)) if name.starts_with(OBJECTS) => {
+                Lines::decompress(&name, &content)?.objects().map(|_| header)
             }
             Ok((header, content)) if name == RESOLVED => ResolvedTimes::decode(&content).map(|_| header),
             opened => opened.map(|(header, _)| header),

@@ -76,6 +76,20 @@ async fn search(node: &Node, archive: &Archive, blobs: &mut BTreeSet<u128>) -> R
 }
 
 fn blob_ids(lines: &Lines) -> Result<Vec<u128>, FileError> {
-    let objects: Vec<StoredObject> = lines.items()?.iter().filter_map(StoredObject::from_item).collect();
-    Ok(objects.iter().flat_map(StoredObject::blob_ids).collect())
+    Ok(lines.objects()?.iter().flat_map(StoredObject::blob_ids).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn object_from_a_later_release_fails_the_search_so_that_its_bytes_are_kept() {
+        let lines = Lines::from(include_bytes!("../../../../../fuzz/corpus/metadata/objects-6").to_vec());
+        assert!(blob_ids(&lines).is_ok_and(|ids| !ids.is_empty()));
+        let (mut item, mut later) = (lines.items().expect("it is readable").remove(0), Lines::default());
+        item.insert("details".to_owned(), stator_item::Value::Binary(vec![2].into()));
+        later.push("", &hex::encode(stator_item::row::item_encoding(&item)));
+        assert!(blob_ids(&later).is_err());
+    }
 }

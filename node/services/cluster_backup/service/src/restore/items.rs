@@ -114,7 +114,7 @@ impl Restorer<'_> {
     async fn restore_user(&self, table: TableId, pool: &UserPool, item: Item) -> Result<Counts, ArchiveError> {
         let name = format!("user {:?} of pool {}", key_of(&item).1.split_once('/').unwrap_or_default().1, pool.id);
         let Some(items) = users::restored_items(pool, item) else {
-            return self.not_restored(name, "its record is damaged").await;
+            return self.not_restored(name, "its record is damaged, or needs a newer release").await;
         };
         for item in &items {
             if users::is_backed_up(item) {
@@ -146,7 +146,7 @@ impl Restorer<'_> {
         };
         let name = format!("object {key:?} in bucket {}", bucket.name);
         let Some(object) = StoredObject::from_item(&item) else {
-            return self.not_restored(name, "its record is damaged").await;
+            return self.not_restored(name, "its record is damaged, or needs a newer release").await;
         };
         match self.objects.has_bytes(&object).await {
             Ok(true) => self.put(table, &item, None).await.map(|_| (1, 0)),

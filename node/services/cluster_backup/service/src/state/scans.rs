@@ -11,7 +11,9 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use stator_backup_model::archive::FileError;
 use stator_catalog::SystemTable;
+use stator_cognito_model::users::{self, User};
 use stator_item::{Item, row::decode_item};
+use stator_s3_store::StoredObject;
 use std::io::{Read, Write};
 
 /// The size at which a file ends, before compression.
@@ -156,6 +158,21 @@ impl Lines {
         let item = |digits: &String| decode_item(&hex::decode(digits).ok()?).ok();
         self.decode()?.iter().map(item).collect::<Option<_>>().ok_or_else(|| damaged("it has an invalid item"))
     }
+
+    /// Decodes the rows of [`Scanned::Users`].
+    pub fn users(&self) -> Result<Vec<User>, FileError> {
+        self.records(|item| users::record_of(item).ok()?)
+    }
+
+    /// Decodes the rows of [`Scanned::Objects`].
+    pub fn objects(&self) -> Result<Vec<StoredObject>, FileError> {
+        self.records(StoredObject::from_item)
+    }
+
+    fn records<T>(&self, decode: impl Fn(&Item) -> Option<T>) -> Result<Vec<T>, FileError> {
+        let records: Option<_> = self.items()?.iter().map(decode).collect();
+        records.ok_or_else(|| damaged("one of its records is invalid, or needs a newer release"))
+    }
 }
 
 impl From<Vec<u8>> for Lines {
@@ -190,6 +207,15 @@ mod tests {
             (schedules[0].timing.zone.as_str(), schedules[0].target.retry.retries_max),
             ("Europe/Oslo", Some(3))
         );
+    }
+
+    #[test]
+    fn users_and_objects_of_version_6_stay_readable() {
+        let users = Lines::from(include_bytes!("../../../../../../fuzz/corpus/metadata/users-6").to_vec());
+        let objects = Lines::from(include_bytes!("../../../../../../fuzz/corpus/metadata/objects-6").to_vec());
+        assert_eq!(users.users().expect("version 6 is readable")[0].verified_email(), Some("ada@example.com"));
+        assert_eq!(objects.objects().expect("version 6 is readable")[1].summary.key, "multipart");
+        assert!(users.objects().is_err() && objects.users().is_err());
     }
 
     #[test]

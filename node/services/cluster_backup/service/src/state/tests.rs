@@ -99,6 +99,23 @@ fn snapshot_of_version_2_stays_readable() {
 }
 
 #[test]
+fn snapshot_of_version_6_stays_readable_unless_a_pool_or_a_bucket_has_an_unknown_setting() {
+    let text = include_str!("../../../../../../fuzz/corpus/metadata/snapshot-6");
+    let counts = |text: &str| {
+        let snapshot = Snapshot::decode(text.as_bytes()).ok()?;
+        assert_eq!(Snapshot::decode(&snapshot.encode()).as_ref(), Ok(&snapshot));
+        let buckets = stator_s3_model::state::backed_up_buckets(&snapshot.independent);
+        Some((snapshot.user_pools.missing(&Catalog::default()).len(), buckets.len()))
+    };
+    let with_setting_before = |name| text.replace(name, &format!(r#""later":true,{name}"#));
+    assert_eq!(counts(text), Some((1, 1)));
+    assert_eq!(counts(&with_setting_before(r#""password_policy":"#)), None);
+    assert_eq!(counts(&with_setting_before(r#""challenge_minutes":"#)), None);
+    // A restore refuses the resources of a section that it cannot read.
+    assert_eq!(counts(&with_setting_before(r#""public_access_block":"#)), Some((1, 0)));
+}
+
+#[test]
 fn function_settings_in_the_trailer_of_versions_1_to_4_are_read() {
     for (trailer, is_extended) in [(r#"{"DeadLetter":"d"}"#, false), (r#"{"Extended":["d",[[],true]]}"#, true)] {
         let text = String::from_utf8_lossy(SNAPSHOT).replace(r#""Empty""#, trailer);

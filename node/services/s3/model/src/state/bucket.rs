@@ -8,6 +8,7 @@ use stator_policy::{Action, find_tag, s3_object_arn};
 
 /// A bucket that the cluster serves itself. Its field names are an archive format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Bucket {
     /// The name, which a later bucket may have again.
     pub name: String,
@@ -28,6 +29,7 @@ pub struct Bucket {
 
 /// S3's `CORSRule`. An origin or a header may have one `*`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CorsRule {
     /// `ID`.
     pub id: Option<String>,
@@ -45,6 +47,7 @@ pub struct CorsRule {
 
 /// S3's `PublicAccessBlockConfiguration`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PublicAccessBlock {
     /// `BlockPublicAcls`. It is only reported, because there are no ACLs.
     pub blocks_acls: bool,
