@@ -184,6 +184,10 @@ fn event_of(record: &ChangeRecord) -> Option<(u128, ObjectEvent)> {
                 [origin.principal, origin.address].map(|it| (!it.is_empty()).then_some(it));
             (bucket, ObjectEvent { principal, source_address, ..event })
         }
+        (_, None) if record.new_image.is_some() => {
+            tracing::warn!("a write has no event, because this release cannot decode the object's metadata");
+            return None;
+        }
         (old, None) => old.map(|old| (old.bucket, ObjectEvent::new("", &old.summary.key, EventType::Delete, None)))?,
     };
     // The time keeps the order after a restore, which starts a new log.
