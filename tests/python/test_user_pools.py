@@ -157,6 +157,9 @@ def test_invited_user_sets_a_password_and_the_required_attributes_once(by_email,
     with refused(INVALID, "name"):
         app.respond("NEW_PASSWORD_REQUIRED", responses, Session=challenge["Session"])
     responses["userAttributes.name"] = "Ada"
+    changed = responses | {"userAttributes.email": address()}
+    with refused(DENIED, "email"):
+        app.respond("NEW_PASSWORD_REQUIRED", changed, Session=challenge["Session"])
     tokens = app.respond("NEW_PASSWORD_REQUIRED", responses, Session=challenge["Session"])["AuthenticationResult"]
     assert claims(tokens["IdToken"])["cognito:username"] == by_email.attributes(email)["sub"]
     with refused(DENIED):
@@ -344,7 +347,10 @@ def test_prevent_user_existence_errors_answers_as_for_an_existing_user(by_email)
         app.sign_in(name)
     with refused(DENIED, "Incorrect username or password."):
         app.respond("PASSWORD_VERIFIER", app.srp_responses(name))
-    assert app.srp_responses(name)["USERNAME"] == app.srp_responses(name.upper())["USERNAME"] != name
+    start = lambda one: app.initiate("USER_SRP_AUTH", USERNAME=one, SRP_A="2")["ChallengeParameters"]
+    first = start(name)
+    for again in (start(name.upper()), start(first["USERNAME"])):
+        assert again["SALT"] == first["SALT"] and again["USERNAME"] == first["USERNAME"] != name
     for operation in ("forgot_password", "resend_confirmation_code"):
         assert app.call(operation, Username=name)["CodeDeliveryDetails"]["Destination"] == "u***@e***"
     with refused(MISMATCH):

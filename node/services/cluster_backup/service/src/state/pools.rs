@@ -27,8 +27,8 @@ impl PoolResources {
         self.omitted.extend(self.pools.drain(..).map(|pool| format!("user pool {}", pool.id)));
     }
 
-    /// Returns the pools that the catalog lacks. No client's pool has the id of one, because ids are random. A pool that
-    /// is being deleted is left out, because that would delete some of its restored users.
+    /// Returns the pools that the catalog lacks. No client's pool has the id of one, because ids are random. A pool
+    /// that is being deleted is left out, because that would delete some of its restored users.
     pub(crate) fn missing<'a>(&'a self, catalog: &Catalog) -> Vec<&'a Arc<UserPool>> {
         let existing = catalog.section::<UserPools>();
         self.pools
