@@ -122,8 +122,8 @@ impl Changes {
         Ok(())
     }
 
-    /// Stores events even beyond the quota, because their writes were admitted under it, and because one bucket must not
-    /// hold back the events of the others. Only a commit can do that.
+    /// Stores events even beyond the quota, because their writes were admitted under it, and because one bucket must
+    /// not hold back the events of the others. Only a commit can do that.
     async fn store(&self, entity: EntityId, events: &[NewMessage]) -> Result<Vec<Appended>, MessagesError> {
         let by = self.node.deadline(TIMEOUT);
         let append = Append { settings: Some(SETTINGS), settings_version: None, messages: events.to_vec() };

@@ -13,6 +13,6 @@ pub(crate) struct OutcomeLabel {
 stator_environment::metrics! {
     pub(crate) struct Metrics in "stator_object_events" {
         pub polls: Family<OutcomeLabel, Counter> => "Periodic listings of buckets, by outcome",
-        pub refused_writes: Counter => "Writes and deletions of objects that got SlowDown because their bucket was full",
+        pub refused_writes: Counter => "Changes of objects that got SlowDown, because their events had no room",
     }
 }
