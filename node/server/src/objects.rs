@@ -17,7 +17,7 @@ use stator_cluster::{Node, system_tables::SystemItems};
 use stator_cluster_backup_service::ClusterBackup;
 use stator_environment::{Bucket, Buckets, ObjectError, Objects, Space};
 use stator_objects::{DataDisk, FolderBuckets, FolderObjects, PrefixFilter, S3, S3Buckets, real_path};
-use stator_s3_store::ObjectStore;
+use stator_s3_store::{MARKER, ObjectStore};
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
@@ -61,9 +61,9 @@ impl ObjectStores {
         };
         let mut folders = Vec::from_iter(archive_folder.clone());
         let data_disk = DataDisk::default();
-        let open = |location: &ArchiveLocation| match location {
+        let open = |location: &ArchiveLocation, configure: &dyn Fn(FolderObjects) -> FolderObjects| match location {
             ArchiveLocation::Folder(folder) => {
-                Ok(Arc::new(FolderObjects::new(folder.clone()).beside(data_disk.clone())) as Arc<dyn Objects>)
+                Ok(Arc::new(configure(FolderObjects::new(folder.clone()))) as Arc<dyn Objects>)
             }
             ArchiveLocation::S3(_) => archive_at(location, access),
         };
@@ -75,7 +75,9 @@ impl ObjectStores {
         if let ArchiveLocation::Folder(folder) = &objects_at {
             folders.push(folder.clone());
         }
-        let (archive, object_store) = (open(&location)?, (open(&objects_at)?, objects_at));
+        let archive = open(&location, &|folder| folder.beside(data_disk.for_archive()))?;
+        let object_store =
+            (open(&objects_at, &|folder| folder.beside(data_disk.clone()).requiring(MARKER))?, objects_at);
         let buckets_location = settings.buckets.clone().unwrap_or(BucketsLocation::Folder(default_buckets(&data)));
         let buckets: Option<Arc<dyn Buckets>> = match buckets_location.clone() {
             BucketsLocation::None => None,

@@ -47,6 +47,15 @@ impl FolderObjects {
         FolderObjects { data_disk, ..self }
     }
 
+    /// Makes a write of any other key fail unless the folder has the file `marker`. Otherwise a write to an unmounted
+    /// file system would succeed in its mount point, and be hidden by the next mount.
+    #[must_use]
+    pub fn requiring(self, marker: &'static str) -> FolderObjects {
+        let mut folder = Folder::new(self.folder.path.clone());
+        folder.marker = Some(marker);
+        FolderObjects { folder: Arc::new(folder), ..self }
+    }
+
     /// Returns the work of writing an object, which returns its ETag.
     fn write(
         &self,

@@ -42,13 +42,15 @@ pub(super) enum IfExists {
 pub(super) struct Folder {
     pub path: PathBuf,
     pub listings: ListingCache,
+    /// The file without which the folder accepts no other.
+    pub marker: Option<&'static str>,
     /// When the folder was last scanned for abandoned temporary files.
     cleaned: Mutex<Option<Instant>>,
 }
 
 impl Folder {
     pub fn new(path: PathBuf) -> Folder {
-        Folder { path, listings: ListingCache::default(), cleaned: Mutex::new(None) }
+        Folder { path, listings: ListingCache::default(), marker: None, cleaned: Mutex::new(None) }
     }
 
     pub fn open_root(&self) -> Result<OwnedFd, ObjectError> {
@@ -88,6 +90,12 @@ impl Folder {
             )));
         };
         let top = self.open_root()?;
+        if let Some(marker) = self.marker.filter(|marker| *marker != key) {
+            statat(&top, marker, AtFlags::empty()).map_err(|error| {
+                let path = self.path.display();
+                ObjectError::Unavailable(format!("{path} is not the store, or is not mounted: {marker}: {error}"))
+            })?;
+        }
         self.remove_stale_temp_files(&top);
         let temporary = format!("{TEMP_FILE_PREFIX}{:016x}", SystemRandom.next_u64());
         let written = write_file(&top, &temporary, bytes).and_then(|etag| {

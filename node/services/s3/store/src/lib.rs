@@ -23,6 +23,7 @@ mod types;
 
 pub use checksum::{Checksum, ChecksumAlgorithm};
 pub use collector::Retention;
+pub use location::MARKER;
 pub use objects::Admission;
 pub use rows::OBJECTS;
 pub use transfer::Written;

@@ -16,10 +16,10 @@ use stator_item::Value;
 use std::{sync::Arc, time::Duration};
 
 /// The object that holds the store's random id. It moves with the store, unlike a path or a URL.
-const MARKER: &str = "stator-store-id";
+pub const MARKER: &str = "stator-store-id";
 /// Both keys of the registration's row.
 const ROW: &str = "store";
-/// How long a node writes without checking the marker again, which an unmounted file system loses.
+/// How long a node writes without reading the registration and the marker again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the status waits for the registration's row, and for the store.
@@ -101,10 +101,15 @@ impl Location {
         let version = self.rows.environment.random.next_u128();
         let next = Registration { generation: current.generation + 1, version, ..current.clone() };
         let text = stamp(&next);
-        if !self.replace(Some(&current), next).await? {
-            return Ok(None);
+        let raised = match self.replace(Some(&current), next).await {
+            Ok(false) => return Ok(None),
+            Ok(true) => self.objects.put(&generation_key, text.into()).await.map(drop).map_err(store_failed),
+            Err(error) => Err(error),
+        };
+        // A full disk or store refuses these writes, and only the collection can free it.
+        if let Err(error) = raised {
+            tracing::warn!(%error, "cannot record a garbage collection of objects; continuing with it");
         }
-        self.objects.put(&generation_key, text.into()).await.map_err(store_failed)?;
         Ok(Some(current.writer))
     }
 
