@@ -23,7 +23,7 @@ use stator_environment::Environment;
 use stator_expression::{Comparator, Condition, Operand, Path, Projection, RangeCondition, Test};
 use stator_format::Record;
 use stator_item::{
-    IndexNumber, Item, Key, KeyPart, Lineage, TableId, Value,
+    IndexNumber, Item, Key, KeyPart, KeyPosition, Lineage, TableId, Value,
     row::{decode_item, item_encoding},
 };
 use std::{fmt::Display, time::Duration};
@@ -170,6 +170,8 @@ pub(crate) fn after_prefix(prefix: &str) -> Option<String> {
 
 /// The rows of a page, and its last position if more may follow.
 type ReadPage = (Vec<Item>, Option<Position>);
+/// The start of a partition, and the last row that has been read in it.
+type Cursor = (KeyPosition, Option<Position>);
 
 fn first_page(range: PageRange) -> Page {
     Page {
@@ -280,25 +282,31 @@ impl Rows {
             projection: query.is_brief.then(brief),
             ..first_page(PageRange::Hash { hash: KeyPart::String(rows.hash.clone()), range })
         };
-        let (mut items, stopped) = self.read(table, &rows.hash, page).await?;
+        let (mut items, stopped) = self.read((table, SystemItems::token(&rows.hash).start()), page).await?;
         let next = items.last().filter(|_| stopped.is_some()).map(|last| format!("{}\0", range_of(last)));
         // The upper bound of `Between` is inclusive.
         items.retain(|item| range_of(item).starts_with(query.prefix));
         Ok((items, next))
     }
 
-    /// Returns some multipart uploads of any bucket, and the `after` of the next page if more may follow.
-    pub async fn page_of_all_uploads(&self, after: Option<Position>) -> Result<ReadPage, StoreError> {
+    /// Returns some multipart uploads of any bucket, and the cursor of the next page if more may follow.
+    pub async fn page_of_all_uploads(&self, cursor: Option<Cursor>) -> Result<(Vec<Item>, Option<Cursor>), StoreError> {
         let Some(table) = self.existing_table(UPLOADS).await? else { return Ok((Vec::new(), None)) };
         let (hash, prefix) = (Path::attribute(SystemTable::HASH), Value::String(UPLOADS_PREFIX.to_owned()));
         let filter = Some(Condition::test(Test::BeginsWith(Operand::Path(hash), Operand::Value(prefix))));
-        // The table has one partition, so any hash key finds it.
-        self.read(table, UPLOADS_PREFIX, Page { after, filter, ..first_page(PageRange::Span(KeySpan::ALL.into())) })
-            .await
+        let (first, after) = cursor.unwrap_or((KeySpan::ALL.first, None));
+        let partition = self.items.partition_client.partition_of(table, first);
+        let last = partition.ok_or_else(|| unavailable(Refusal::NoSuchTable))?.span.last;
+        let page = Page { after, filter, ..first_page(PageRange::Span(Box::new(KeySpan { first, last }))) };
+        Ok(match self.read((table, first), page).await? {
+            (items, None) => (items, last.next().map(|first| (first, None))),
+            (items, stopped) => (items, Some((first, stopped))),
+        })
     }
 
-    async fn read(&self, table: TableId, hash: &str, page: Page) -> Result<ReadPage, StoreError> {
-        let page = self.ask(table, hash, page).await.map_err(unavailable)?;
+    async fn read(&self, at: (TableId, KeyPosition), page: Page) -> Result<ReadPage, StoreError> {
+        let page = self.items.partition_client.ask(at, page, Consistency::Strong, self.deadline()).await;
+        let page = page.map_err(unavailable)?;
         let items = page.items.iter().map(|item| decode_item(item).map_err(unavailable));
         Ok((items.collect::<Result<_, _>>()?, page.stopped))
     }
