@@ -1,5 +1,8 @@
 """Clients and buckets for the tests of S3."""
 
+import os
+from pathlib import Path
+
 import boto3
 from botocore.config import Config
 
@@ -22,6 +25,12 @@ def create_bucket(s3):
 
 def read(s3, bucket, key, **more):
     return s3.get_object(Bucket=bucket, Key=key, **more)["Body"].read()
+
+
+def segments(store):
+    """Returns the files with the bytes of objects. Unlike `glob`, it skips a folder that is deleted meanwhile."""
+    files = (Path(folder, name) for folder, _, names in os.walk(store) for name in names)
+    return sorted(file for file in files if len(file.relative_to(store).parts) == 4)
 
 
 def pairs(tags):

@@ -3,14 +3,19 @@
 import http.client
 import os
 import shutil
+import signal
 import subprocess
+import time
 import urllib.parse
 
 import pytest
 from botocore.exceptions import ClientError
 
+import buckets
 import cluster as clusters
+from buckets import segments
 from cluster import REGION, wait_until
+from host_faults import Disk
 from seaweedfs import STORE_KEY, store  # noqa: F401
 from web import connect
 
@@ -33,10 +38,6 @@ def with_bucket(cluster):
     s3 = connect("s3", cluster)
     s3.create_bucket(Bucket="files")
     return s3
-
-
-def segments(folder):
-    return sorted(folder.glob("*/*/*/*"))
 
 
 def refusal(s3):
@@ -72,6 +73,69 @@ def test_kill_during_an_upload_keeps_the_old_object_and_the_unused_bytes_are_del
     assert s3.get_object(**AT)["Body"].read() == old
 
 
+@pytest.mark.parametrize("full", ["disk", "store"])
+def test_bytes_of_a_deleted_object_are_deleted_although_nothing_can_be_written(nodes, full):
+    cluster = clusters.start(nodes(1))
+    (node,), s3 = cluster.nodes, with_bucket(cluster)
+    s3.put_object(**AT, Body=b"old")
+    node.stop()
+    if full == "disk":
+        node.arguments += ["--disk-reserve", f"{shutil.disk_usage(node.data).total >> 20}MiB"]
+    else:
+        # The collector writes only to this folder.
+        (node.data / "objects/writers").touch()
+    node.arguments += ["--time-scale", "600"]
+    node.start()
+    wait_until(lambda: node.status(), description="the restart")
+    s3.delete_object(**AT)
+    wait_until(lambda: not segments(node.data / "objects"), 180, "the deletion of the unused segment")
+
+
+def test_paused_node_does_not_answer_from_a_bucket_that_was_deleted_and_created_again(nodes, tmp_path):
+    cluster = clusters.start(nodes(3, "--object-store", tmp_path / "shared"))
+    s3, paused = with_bucket(cluster), cluster.nodes[2]
+    url = urllib.parse.urlsplit(connect("s3", cluster, 2).generate_presigned_url("get_object", AT))
+
+    def succeeds(operation, **parameters):
+        try:
+            return operation(**parameters)
+        except ClientError as error:
+            # An attempt that has timed out may have deleted the bucket.
+            return error.response["Error"]["Code"] == "NoSuchBucket" and operation == s3.delete_bucket
+
+    for _ in range(5):
+        wait_until(lambda: succeeds(s3.delete_object, **AT))
+        os.kill(paused.process.pid, signal.SIGSTOP)
+        wait_until(lambda: succeeds(s3.delete_bucket, Bucket="files"))
+        wait_until(lambda: succeeds(s3.create_bucket, Bucket="files"))
+        wait_until(lambda: succeeds(s3.put_object, **AT, Body=b"new"))
+        read = http.client.HTTPConnection(url.netloc)
+        read.request("GET", f"{url.path}?{url.query}")
+        os.kill(paused.process.pid, signal.SIGCONT)
+        assert read.getresponse().status in (200, 503)
+        read.close()
+
+
+def test_create_bucket_after_a_kill_during_delete_bucket_gives_a_bucket_that_accepts_objects(nodes):
+    cluster = nodes(1)
+    (node,), disk = cluster.nodes, Disk(cluster.nodes[0])
+    s3 = with_bucket(clusters.start(cluster))
+    s3.put_object(**AT, Body=b"old")
+    s3.delete_object(**AT)
+    signer = buckets.connect(cluster, signature_version="s3v4")
+    url = urllib.parse.urlsplit(signer.generate_presigned_url("delete_bucket", {"Bucket": "files"}))
+    disk.stall(1)
+    deletion = http.client.HTTPConnection(url.netloc)
+    deletion.request("DELETE", f"{url.path}?{url.query}")
+    # This aims at the last two of its three writes. The test passes wherever it hits.
+    time.sleep(2.6)
+    node.kill()
+    deletion.close()
+    disk.heal()
+    node.start().wait_ready()
+    assert refusal(with_bucket(cluster)) is None
+
+
 def test_second_node_is_refused_until_the_objects_are_in_a_shared_store(nodes, tmp_path):
     cluster, shared = nodes(2), tmp_path / "shared"
     first, second = cluster.nodes
@@ -100,7 +164,7 @@ def test_unmounted_store_fails_uploads_and_is_reported_until_it_returns(nodes, t
     mounted.rename(tmp_path / "elsewhere")
     assert "does not exist" in refusal(s3)
     mounted.mkdir()
-    wait_until(lambda: "is not the store" in (refusal(s3) or ""), description="the refusal of the empty folder")
+    assert "is not the store" in refusal(s3)
     assert "is not the store" in warnings(cluster.nodes[0])
 
     shutil.rmtree(mounted)

@@ -22,6 +22,7 @@ pub(super) struct AllBuckets {
 
 impl Buckets for AllBuckets {
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
+        let stopped = || ObjectError::Unavailable("the node has stopped".to_owned());
         let catalog = self.node.upgrade().ok_or_else(stopped)?.catalog();
         let Some(own) = catalog.section::<state::Buckets>().get(&bucket.name) else { return self.outside.open(bucket) };
         let (name, account_id) = (own.name.clone(), catalog.identity().map(|identity| &identity.account_id));
@@ -33,30 +34,18 @@ impl Buckets for AllBuckets {
         if bucket.kms.is_some() {
             return Err(ObjectError::Denied(format!("the bucket {name} does not support KMS keys: use AES256")));
         }
-        Ok(Arc::new(OwnBucket { node: self.node.clone(), store: self.store.clone(), id: own.id, name }))
+        Ok(Arc::new(OwnBucket { store: self.store.clone(), id: own.id, name }))
     }
-}
-
-fn stopped() -> ObjectError {
-    ObjectError::Unavailable("the node has stopped".to_owned())
 }
 
 /// One bucket. It never refers to a later bucket of the same name.
 struct OwnBucket {
-    node: Weak<Node>,
     store: Arc<ObjectStore>,
     id: u128,
     name: String,
 }
 
 impl OwnBucket {
-    /// Fails if the bucket has been deleted, which would otherwise look empty.
-    fn check_exists(&self) -> Result<(), ObjectError> {
-        let catalog = self.node.upgrade().ok_or_else(stopped)?.catalog();
-        let found = catalog.section::<state::Buckets>().with_id(self.id);
-        found.map(drop).ok_or_else(|| self.error("", StoreError::NoSuchBucket))
-    }
-
     fn error(&self, key: &str, error: StoreError) -> ObjectError {
         match error {
             StoreError::NoSuchBucket => ObjectError::NoSuchBucket(format!("the bucket {} has been deleted", self.name)),
@@ -87,9 +76,8 @@ impl Objects for OwnBucket {
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
         Box::pin(async move {
             let failed = |error| self.error(key, error);
-            let Some(object) = self.store.head(self.id, key).await.map_err(failed)? else {
-                return self.check_exists().and(Err(ObjectError::NotFound(key.to_owned())));
-            };
+            let object = self.store.head(self.id, key).await.map_err(failed)?;
+            let object = object.ok_or_else(|| ObjectError::NotFound(key.to_owned()))?;
             if etag.is_some_and(|etag| etag != object.summary.etag) {
                 return Err(ObjectError::Changed(key.to_owned()));
             }
@@ -112,7 +100,6 @@ impl Objects for OwnBucket {
             loop {
                 let options = ListOptions { prefix, delimiter: "", after: &after, limit: LISTED_OBJECTS_MAX };
                 let page = self.store.list(self.id, options).await.map_err(|error| self.error(prefix, error))?;
-                self.check_exists()?;
                 // An empty result would end the caller's listing.
                 if let Some(next) = page.next.filter(|_| page.entries.is_empty()) {
                     after = next;

@@ -51,7 +51,16 @@ pub(crate) async fn create_bucket(request: &Request<'_>) -> Answer<Reply> {
     if !tags.is_empty() {
         request.call.authorize_with(action("TagResource"), &arn, &keys)?;
     }
-    let exists = catalog.section::<Buckets>().get(name).is_some();
+    let exists = match catalog.section::<Buckets>().get(name) {
+        // A DeleteBucket was interrupted after its first step, so the bucket would accept no object.
+        Some(old) if request.store(allowed).is_closed(old.id).await? => {
+            match request.change(allowed, BucketChange::Delete(old.id)).await {
+                Err(error) if !error.is_no_such_bucket() => return Err(error),
+                _ => false,
+            }
+        }
+        old => old.is_some(),
+    };
     if !exists {
         check_not_outside(request, allowed).await?;
     }

@@ -7,7 +7,7 @@ use crate::{
 };
 use http::{Method, header, request};
 use serde_json::{Value, json};
-use stator_aws::{ErrorResponse, rest};
+use stator_aws::{Error, ErrorResponse, rest};
 use stator_catalog::Catalog;
 use stator_environment::Buckets as OutsideBuckets;
 use stator_gateway::{
@@ -94,6 +94,30 @@ fn cors_headers(catalog: &Catalog, method: &Method, input: &Input) -> Option<Vec
     cors::response_headers(&bucket.cors, origin, input.header("access-control-request-method")?, requested)
 }
 
+/// This node's catalog may still have a bucket that has been deleted and created again. The store reports the deletion,
+/// and the request is then answered with the leader's catalog.
+async fn dispatch_to_current_bucket(request: Request<'_>) -> Answer<Reply> {
+    let id_in = |catalog: &Catalog| catalog.section::<Buckets>().get(&request.input.bucket).map(|bucket| bucket.id);
+    let (known, revision) = {
+        let catalog = request.call.gateway.tables.catalog();
+        (id_in(&catalog).filter(|_| request.operation.is_data()), catalog.revision())
+    };
+    let error = match dispatch(request).await {
+        Err(error) if known.is_some() && error.is_no_such_bucket() => error,
+        answer => return answer,
+    };
+    let catalog = request.call.refresh().await?;
+    match request.operation.is_upload() {
+        false if catalog.revision() != revision => dispatch(request).await,
+        // The body cannot be read twice.
+        true if id_in(&catalog).is_some_and(|id| Some(id) != known) => {
+            Err(Error::Unavailable("The bucket has been deleted and created again. Retry the upload.".to_owned())
+                .into())
+        }
+        _ => Err(error),
+    }
+}
+
 async fn dispatch(request: Request<'_>) -> Answer<Reply> {
     use Operation::*;
     // The large futures are boxed, so that each request allocates only that of its own operation.
@@ -159,7 +183,7 @@ impl Handler for S3 {
         }
         let checked = Request { s3: self, call, input, operation, body };
         checked.check()?;
-        Ok(request.finish(dispatch(checked).await?))
+        Ok(request.finish(dispatch_to_current_bucket(checked).await?))
     }
 
     fn audit_parameters(&self, _: (&str, Category), head: &request::Parts, body: &[u8]) -> Value {

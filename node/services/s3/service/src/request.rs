@@ -25,6 +25,10 @@ impl S3Error {
     pub(crate) fn new(status: u16, code: &'static str, message: impl Into<String>) -> S3Error {
         S3Error(ErrorResponse::new(status, code, message))
     }
+
+    pub(crate) fn is_no_such_bucket(&self) -> bool {
+        self.0.short_name() == "NoSuchBucket"
+    }
 }
 
 impl From<ErrorResponse> for S3Error {

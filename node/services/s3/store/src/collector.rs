@@ -14,6 +14,7 @@ use crate::{
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_cluster::Node;
 use stator_environment::BoxFuture;
+use stator_mutants::Mutant;
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::take,
@@ -65,8 +66,10 @@ pub(crate) struct Collector {
 }
 
 impl ObjectStore {
-    /// Collects garbage whenever `node` leads the catalog, until it stops.
+    /// Deletes the bytes of this node's failed uploads, and all other garbage whenever `node` leads the catalog, until
+    /// it stops.
     pub fn start_collector(self: &Arc<Self>, node: &Arc<Node>) {
+        node.run("failed uploads", self.transfers.clone().delete_failed_uploads());
         node.run("object garbage", Collector::new(self.clone()).run(node.clone()));
     }
 }
@@ -154,11 +157,13 @@ impl Collector {
         };
         rows.scan(&parts, "", mark_part).await?;
         rows.scan(&uploads, "", |item| record_of(item).map(|it: Upload| _ = ended.remove(&id_text(it.id)))).await?;
-        for upload in &ended {
+        for upload in ended.iter().filter(|_| !stator_mutants::is(Mutant::KeepPartsOfEndedUpload)) {
             rows.delete_all(&parts, upload).await?;
         }
         let mark_object = |item: &_| object_of(item).map(|it| it.blob_ids().for_each(|id| drop(blobs.remove(&id))));
-        rows.scan(&objects, "", mark_object).await?;
+        if !stator_mutants::is(Mutant::CollectNamedBlobs) {
+            rows.scan(&objects, "", mark_object).await?;
+        }
         Ok(blobs)
     }
 
@@ -169,7 +174,7 @@ impl Collector {
             let mut ids = blobs.keys().copied().collect();
             let checked = retention.remove_retained(&mut ids).await;
             checked.map_err(|error| StoreError::Unavailable(format!("cannot tell what backups need: {error}")))?;
-            blobs.retain(|id, _| ids.contains(id));
+            blobs.retain(|id, _| ids.contains(id) || stator_mutants::is(Mutant::CollectBackedUpBlobs));
         }
         let now = store.environment.clock.elapsed();
         blobs.retain(|id, blob| self.is_deletable(*id, blob.bytes, now + store.settings.grace_period));

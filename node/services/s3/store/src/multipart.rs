@@ -45,6 +45,7 @@ impl ObjectStore {
             return Err(invalid("the checksum type FULL_OBJECT needs a CRC algorithm"));
         }
         self.location.writer().await?;
+        self.check_open(bucket).await?;
         let created_ms = self.environment.clock.wall_ms();
         let id = u128::from(created_ms) << 80 | self.environment.random.next_u128() >> 48;
         let (key, data_key) = (key.to_owned(), self.new_data_key());
@@ -56,8 +57,10 @@ impl ObjectStore {
     /// Returns the upload with this bucket, key and id, or fails with [`StoreError::NoSuchUpload`].
     pub async fn upload(&self, bucket: BucketId, key: &str, id: UploadId) -> Result<Upload, StoreError> {
         check_key(key)?;
-        let item = self.rows.get(&Collection::uploads(bucket), &upload_range(key, id)).await?;
-        record_of(&item.ok_or(StoreError::NoSuchUpload)?)
+        match self.rows.get(&Collection::uploads(bucket), &upload_range(key, id)).await? {
+            Some(item) => record_of(&item),
+            None => self.check_open(bucket).await.and(Err(StoreError::NoSuchUpload)),
+        }
     }
 
     /// Like [`write`](Self::write), for [`commit_part`](Self::commit_part). If the upload has a checksum algorithm,
@@ -85,7 +88,8 @@ impl ObjectStore {
             return Err(invalid("the bytes were not written for this multipart upload"));
         }
         self.check_committable(&written).await?;
-        let Written { size, md5, checksum, blob, .. } = written;
+        let Written { size, md5, checksum, blob, segments, .. } = written;
+        segments.keep();
         let part = Part { number, size, md5, modified_ms: self.environment.clock.wall_ms(), checksum, blob };
         let range = part_range(upload.id, number.into());
         self.rows.put(&Collection::parts(upload.bucket), &range, item_of(&part), None).await?;
@@ -111,7 +115,8 @@ impl ObjectStore {
         after_id: Option<UploadId>,
     ) -> Result<Listing<Upload>, StoreError> {
         let from = format!("{}\0", upload_range(options.after, after_id.unwrap_or(UploadId::MAX)));
-        listing::list(&self.rows, &Collection::uploads(bucket), options, from, |upload: &Upload| &upload.key).await
+        let rows = Collection::uploads(bucket);
+        self.unless_closed(bucket, listing::list(&self.rows, &rows, options, from, |it: &Upload| &it.key).await?).await
     }
 
     /// Creates the object from the named parts, and ends the upload. Repeating it succeeds while that object exists.
@@ -126,7 +131,9 @@ impl ObjectStore {
         let completed = || async {
             match self.head(bucket, key).await?.filter(|object| object.summary.version == id) {
                 Some(object) if object.summary.etag != etag => Err(StoreError::NoSuchUpload),
-                object => Ok(object),
+                // The request that wrote the row may not have checked the bucket yet.
+                Some(object) => self.keep_bucket_open(&object).await.map(|()| Some(object)),
+                None => Ok(None),
             }
         };
         let object = match completed().await? {

@@ -14,6 +14,7 @@ use stator_cluster::system_tables::text;
 use stator_environment::{BoxFuture, ObjectError};
 use stator_expression::Condition;
 use stator_item::{Item, Lineage, Value};
+use stator_mutants::Mutant;
 use std::ops::Range;
 
 /// The hash key of the rows that order each DeleteBucket with the writes to its bucket. A row's `VERSION` is a random
@@ -103,7 +104,8 @@ impl ObjectStore {
         check_key(key)?;
         self.admit(written.bucket, key, Some(commit.origin.operation)).await?;
         self.check_committable(&written).await?;
-        let Written { size, md5, checksum, bucket, blob, data_key, .. } = written;
+        let Written { size, md5, checksum, bucket, blob, data_key, segments, .. } = written;
+        segments.keep();
         let (modified_ms, version) = (self.environment.clock.wall_ms(), self.environment.random.next_u128());
         let object = StoredObject {
             bucket,
@@ -121,7 +123,7 @@ impl ObjectStore {
     }
 
     pub(crate) async fn check_committable(&self, written: &Written) -> Result<(), StoreError> {
-        // A second node may have joined, or the store's file system may have been unmounted, during the upload.
+        // A second node may have joined during the upload.
         self.location.writer().await?;
         if self.environment.clock.elapsed() > written.commit_by { Err(StoreError::RequestTimeout) } else { Ok(()) }
     }
@@ -133,15 +135,24 @@ impl ObjectStore {
         lineage: Lineage,
     ) -> Result<(), StoreError> {
         let (rows, key) = (Collection::objects(object.bucket), &object.summary.key);
-        if !self.rows.write(&rows, key, Some(object.to_item()?), precondition.condition(), lineage).await? {
+        let condition = precondition.condition().filter(|_| !stator_mutants::is(Mutant::CommitWithoutPrecondition));
+        if !self.rows.write(&rows, key, Some(object.to_item()?), condition, lineage).await? {
             return Err(self.explain_failed(object.bucket, key, precondition).await);
         }
-        // The row is written first and the deletion is read second. `close_bucket` does the opposite, so at least one
-        // sees the other.
+        self.keep_bucket_open(object).await
+    }
+
+    /// Fails a deletion of the bucket that is in progress, or removes the object's row if the bucket is closed. No
+    /// object may be acknowledged before this.
+    ///
+    /// The row is written first and the deletion is read second. `close_bucket` does the opposite, so at least one sees
+    /// the other.
+    pub(crate) async fn keep_bucket_open(&self, object: &StoredObject) -> Result<(), StoreError> {
+        let (rows, key) = (Collection::objects(object.bucket), &object.summary.key);
         let (deletions, bucket) = (Collection::named(DELETIONS), id_text(object.bucket));
         let is_open = self.rows.get(&deletions, &bucket).await?.is_none()
             || self.rows.delete(&deletions, &bucket, Some(equals(VERSION, CLOSED).not())).await?;
-        if is_open {
+        if is_open || stator_mutants::is(Mutant::CommitIntoDeletedBucket) {
             return Ok(());
         }
         self.rows.delete(&rows, key, None).await.and(Err(StoreError::NoSuchBucket))
@@ -150,9 +161,10 @@ impl ObjectStore {
     async fn explain_failed(&self, bucket: BucketId, key: &str, precondition: &Precondition) -> StoreError {
         match precondition {
             Precondition::None | Precondition::Absent => StoreError::PreconditionFailed,
-            Precondition::Exists => StoreError::NoSuchKey,
+            Precondition::Exists => self.check_open(bucket).await.err().unwrap_or(StoreError::NoSuchKey),
             Precondition::Etag(_) | Precondition::Version(_) => match self.head(bucket, key).await {
                 Ok(None) => StoreError::NoSuchKey,
+                Err(StoreError::NoSuchBucket) => StoreError::NoSuchBucket,
                 _ => StoreError::PreconditionFailed,
             },
         }
@@ -161,7 +173,10 @@ impl ObjectStore {
     /// Returns an object's metadata.
     pub async fn head(&self, bucket: BucketId, key: &str) -> Result<Option<StoredObject>, StoreError> {
         check_key(key)?;
-        self.rows.get(&Collection::objects(bucket), key).await?.as_ref().map(object_of).transpose()
+        match self.rows.get(&Collection::objects(bucket), key).await? {
+            Some(item) => object_of(&item).map(Some),
+            None => self.check_open(bucket).await.map(|()| None),
+        }
     }
 
     /// Returns the bytes `range` of an object, or fewer if it ends earlier. The first piece is read before this
@@ -200,10 +215,13 @@ impl ObjectStore {
     ) -> Result<(), StoreError> {
         check_key(key)?;
         self.admit(bucket, key, None).await?;
-        if self.rows.write(&Collection::objects(bucket), key, None, precondition.condition(), lineage).await? {
-            return Ok(());
+        // Only a deletion that finds no object needs to check the bucket.
+        let condition = precondition.condition().or_else(|| Precondition::Exists.condition());
+        match self.rows.write(&Collection::objects(bucket), key, None, condition, lineage).await? {
+            true => Ok(()),
+            false if precondition == Precondition::None => self.check_open(bucket).await,
+            false => Err(self.explain_failed(bucket, key, &precondition).await),
         }
-        Err(self.explain_failed(bucket, key, &precondition).await)
     }
 
     /// Replaces an object's tags. Fails like [`Precondition::Version`] if the object has been replaced or deleted.
@@ -216,11 +234,24 @@ impl ObjectStore {
     /// Returns a page of a bucket's objects.
     pub async fn list(&self, bucket: BucketId, options: ListOptions<'_>) -> Result<Listing<Summary>, StoreError> {
         let from = format!("{}\0", options.after);
-        listing::list(&self.rows, &Collection::objects(bucket), options, from, |summary: &Summary| &summary.key).await
+        let rows = Collection::objects(bucket);
+        self.unless_closed(bucket, listing::list(&self.rows, &rows, options, from, |it: &Summary| &it.key).await?).await
     }
 
-    /// Makes all later commits to an empty bucket fail, and aborts its uploads. Call it before the bucket is removed
-    /// from the catalog. It can be repeated.
+    /// Returns `listing`, unless it is empty because the bucket has been deleted.
+    pub(crate) async fn unless_closed<T>(
+        &self,
+        bucket: BucketId,
+        listing: Listing<T>,
+    ) -> Result<Listing<T>, StoreError> {
+        if listing.entries.is_empty() && listing.common_prefixes.is_empty() {
+            self.check_open(bucket).await?;
+        }
+        Ok(listing)
+    }
+
+    /// Makes all later operations on an empty bucket fail with [`StoreError::NoSuchBucket`], and aborts its uploads.
+    /// Call it before the bucket is removed from the catalog. It can be repeated.
     pub async fn close_bucket(&self, bucket: BucketId) -> Result<(), StoreError> {
         let (deletions, range) = (Collection::named(DELETIONS), id_text(bucket));
         let state = |version: &str| Item::from_iter([(VERSION.to_owned(), Value::String(version.to_owned()))]);
@@ -241,7 +272,14 @@ impl ObjectStore {
         Err(StoreError::Unavailable("other requests are changing the bucket: try again".to_owned()))
     }
 
-    pub(crate) async fn is_closed(&self, bucket: BucketId) -> Result<bool, StoreError> {
+    /// Fails if the bucket has been deleted. Call it before reporting that something is absent, because the caller's
+    /// catalog may be behind, and a later bucket of the same name may have it.
+    pub(crate) async fn check_open(&self, bucket: BucketId) -> Result<(), StoreError> {
+        if self.is_closed(bucket).await? { Err(StoreError::NoSuchBucket) } else { Ok(()) }
+    }
+
+    /// Returns whether [`close_bucket`](Self::close_bucket) has succeeded.
+    pub async fn is_closed(&self, bucket: BucketId) -> Result<bool, StoreError> {
         let deletion = self.rows.get(&Collection::named(DELETIONS), &id_text(bucket)).await?;
         Ok(deletion.is_some_and(|deletion| text(&deletion, VERSION) == Some(CLOSED)))
     }

@@ -220,11 +220,45 @@ fn commit_and_deletion_of_its_bucket_never_both_succeed() {
             };
             let (committed, closed) = futures::join!(commit, f.store.close_bucket(bucket));
             assert_ne!(committed.is_ok(), closed.is_ok(), "{committed:?} {closed:?}");
-            assert_eq!(f.store.head(bucket, "a").await.unwrap().is_some(), committed.is_ok());
+            assert_eq!(f.store.head(bucket, "a").await, committed.map(Some));
         }
         assert_eq!((f.store.close_bucket(99).await, f.store.close_bucket(99).await), (Ok(()), Ok(())));
         let written = f.store.write(99, 0, None, body(b"")).await.unwrap();
         assert_eq!(f.store.commit("a", written, Commit::default()).await, Err(StoreError::NoSuchBucket));
+    });
+}
+
+#[test]
+fn operation_on_a_deleted_bucket_fails_instead_of_finding_nothing() {
+    with_fixture(async |f| {
+        let (store, all) = (&f.store, ListOptions { limit: 10, ..ListOptions::default() });
+        store.close_bucket(BUCKET).await.unwrap();
+        let mut errors = vec![
+            store.head(BUCKET, "a").await.err(),
+            store.list(BUCKET, all).await.err(),
+            store.list_uploads(BUCKET, all, None).await.err(),
+            store.upload(BUCKET, "a", 1).await.err(),
+            store.create_upload(BUCKET, "a", Attributes::default(), None, String::new()).await.err(),
+        ];
+        for precondition in [Precondition::None, Precondition::Exists, Precondition::Etag("x".into())] {
+            errors.push(store.delete(BUCKET, "a", precondition, Lineage::NONE).await.err());
+        }
+        assert_eq!(errors, vec![Some(StoreError::NoSuchBucket); 8]);
+    });
+}
+
+#[test]
+fn failed_upload_deletes_its_segments_without_a_grace_period() {
+    with_fixture(async |f| {
+        f.store.start_collector(&f.nodes.node(1));
+        let (bytes, upload) = (pattern(2 * MIB + 1), f.create_upload("b", None).await);
+        f.put("a", b"1").await;
+        f.put_part(&upload, 1, b"part").await;
+        let kept = f.segments();
+        drop(f.write(&bytes).await);
+        f.store.write(BUCKET, 3 * MIB as u64, None, body(&bytes)).await.unwrap_err();
+        f.store.environment.sleep(Duration::from_secs(1)).await;
+        assert_eq!(f.segments(), kept);
     });
 }
 
@@ -276,6 +310,26 @@ fn description_has_the_totals_of_the_last_collection() {
         assert_eq!(f.store.describe(2), format!("the objects of 2 buckets are in {}", f.objects.location()));
         f.collect(1).await;
         assert!(f.store.describe(2).ends_with("; 1 object and 17 B at the last garbage collection"));
+    });
+}
+
+#[test]
+fn collector_on_three_nodes_finds_the_uploads_in_every_partition() {
+    simulate(1, async {
+        let nodes = TestNodes::start(3, |_, _| ()).await;
+        let store = store_on(&nodes, Arc::new(MemoryObjects::new("objects")), false);
+        for bucket in 0..16 {
+            store.create_upload(bucket, "a", Attributes::default(), None, String::new()).await.unwrap();
+        }
+        let (mut found, mut next) = store.rows.page_of_all_uploads(None).await.unwrap();
+        assert!(next.is_some(), "the table has several partitions");
+        while next.is_some() {
+            let page = store.rows.page_of_all_uploads(next).await.unwrap();
+            found.extend(page.0);
+            next = page.1;
+        }
+        assert_eq!(found.len(), 16);
+        Collector::new(store).collect().await.unwrap();
     });
 }
 

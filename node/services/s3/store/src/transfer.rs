@@ -5,6 +5,7 @@
 //! calls to the store overlap, are taken only if they are free.
 
 mod download;
+mod uncommitted;
 mod upload;
 
 pub use upload::Written;
@@ -44,6 +45,7 @@ pub(crate) struct Transfers {
     further: FairPool,
     threads: FairPool,
     last_failure: Mutex<Option<(StoreError, Duration)>>,
+    failed: uncommitted::FailedUploads,
 }
 
 impl Transfers {
@@ -55,7 +57,8 @@ impl Transfers {
     ) -> Transfers {
         let [large, small, further] = [POOL_BYTES; 3].map(FairPool::new);
         let (threads, last_failure) = (FairPool::taking_turns(THREADS_MAX), Mutex::default());
-        Transfers { environment, objects, metrics, pause_max, large, small, further, threads, last_failure }
+        let failed = uncommitted::FailedUploads::new();
+        Transfers { environment, objects, metrics, pause_max, large, small, further, threads, last_failure, failed }
     }
 
     pub fn recent_failure(&self) -> Option<StoreError> {

@@ -1,6 +1,6 @@
 //! Writes a stream of bytes as a blob.
 
-use super::{BUFFERS_MAX, Permit, Transfers, stopping};
+use super::{BUFFERS_MAX, Permit, Transfers, stopping, uncommitted::Uncommitted};
 use crate::{
     BucketId, Checksum, ChecksumAlgorithm, StoreError,
     blob::{Blob, Cipher, DataKey, PlainSegment, Writer},
@@ -17,8 +17,8 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// Bytes that are durable in the store, but belong to no object or part yet. The garbage collector deletes them unless
-/// they are committed soon.
+/// Bytes that are durable in the store, but belong to no object or part yet. They are deleted unless they are committed
+/// soon.
 #[derive(Debug)]
 pub struct Written {
     pub size: u64,
@@ -30,6 +30,7 @@ pub struct Written {
     pub(crate) data_key: DataKey,
     /// The time on the monotonic clock after which the garbage collector may treat the blob as abandoned.
     pub(crate) commit_by: Duration,
+    pub(crate) segments: Uncommitted,
 }
 
 /// The state that the segments of one blob share.
@@ -60,6 +61,7 @@ impl Transfers {
         // The hashers pass from each segment to the next.
         let (first, mut hashers) = oneshot::channel();
         drop(first.send(Hashers::new(algorithm)));
+        let mut segments = self.failed.unless_kept(bucket, blob);
         let (mut storing, mut size) = (FuturesOrdered::new(), 0);
         loop {
             while let Some(Some(stored)) = storing.next().now_or_never() {
@@ -77,6 +79,7 @@ impl Transfers {
             }
             let (offset, (to_next, for_next)) = (size, oneshot::channel());
             size += segment.size() as u64;
+            segments.grow_to(size);
             let from_previous = std::mem::replace(&mut hashers, for_next);
             storing.push_back(self.spawn(shared.clone().store(offset, segment, (from_previous, to_next), permit)));
         }
@@ -85,7 +88,7 @@ impl Transfers {
         }
         let (md5, checksum) = hashers.await.map_err(|_| stopping())?.finish();
         let commit_by = *shared.progressed.lock() + self.pause_max;
-        Ok(Written { size, md5, checksum, bucket, blob: Blob { size, ..blob }, data_key, commit_by })
+        Ok(Written { size, md5, checksum, bucket, blob: Blob { size, ..blob }, data_key, commit_by, segments })
     }
 }
 
