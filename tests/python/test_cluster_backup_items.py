@@ -166,7 +166,7 @@ def test_clone_reads_the_objects_of_the_original_and_deletes_only_its_own_bytes(
     (tmp_path / "clone").mkdir()
     clone = started_nodes(tmp_path / "clone", 1, "--object-store", str(store), "--time-scale", "600")
     command = [binary(), "clone", "--from", original.nodes[0].data, "--to", clone.nodes[0].data]
-    subprocess.run(command, capture_output=True, timeout=300, check=True)
+    assert b"--object-store" in subprocess.run(command, capture_output=True, timeout=300, check=True).stdout
     try:
         bucket.use(start(clone))
         assert bucket.read("picture") == PICTURE

@@ -8,6 +8,7 @@ use stator_eventbridge_model::state::Buses;
 use stator_firehose_service::state::DeliveryStreams;
 use stator_lambda_model::state::LambdaCatalog;
 use stator_object_events_service::state::{NotifyingBuckets, Source};
+use stator_s3_model::state::Buckets;
 use stator_server::identity::Membership;
 use stator_sns_model::state::Topics;
 use std::path::Path;
@@ -51,6 +52,13 @@ pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
     let buckets = original.section::<NotifyingBuckets>().0.iter();
     for (name, _) in buckets.filter(|(_, one)| !matches!(one.source, Source::Off | Source::Own { .. })) {
         output::line(&format!("  - events of bucket {name} turned off"));
+    }
+    if original.section::<Buckets>().iter().next().is_some() {
+        output::line(&format!(
+            "  - the bytes of objects are NOT copied: give the clone the original's --object-store or a copy of it. \
+             Without that setting, copy the original's folder objects to {}",
+            text::path(&data.join("objects"))
+        ));
     }
     for table in original.tables() {
         if is_loading(original, table.id) {
