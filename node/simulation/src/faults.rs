@@ -66,7 +66,7 @@ pub enum Fault {
     /// A new node joins the cluster. `Remove` decommissions a node.
     Join,
     Remove(u64),
-    /// Calls to the object store that holds backups fail, for the given node or for all nodes.
+    /// Calls to the object stores fail, for the given node or for all nodes.
     Store(StoreFault, Option<u64>),
 }
 
@@ -111,7 +111,7 @@ pub enum Kind {
     Delay,
     Join,
     Remove,
-    /// Object store faults. Only runs with backups have them; a seed never picks this kind at random.
+    /// Object store faults. Only runs with backups or buckets have them; a seed never picks this kind at random.
     Store,
     /// Shifts all wall clocks. This kind and the later ones are injected in addition to the kinds that a seed picks.
     AllClocks,

@@ -3,6 +3,7 @@
 
 mod archive;
 mod balancer;
+pub mod buckets;
 pub mod client;
 mod client_context;
 pub mod clock;
@@ -34,6 +35,7 @@ mod successors;
 pub mod swarm;
 pub mod tasks;
 pub mod throttling;
+pub mod user_pools;
 pub mod wire;
 pub mod workflows;
 pub mod world;

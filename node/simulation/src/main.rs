@@ -286,8 +286,9 @@ fn write(file: &Path, text: &str) {
 
 /// Returns the names of all available workloads.
 fn all_workloads() -> impl Iterator<Item = &'static str> {
-    use stator_simulation::{cross_feature, events, regions::strong, workflows};
-    stator_workloads::NAMES.into_iter().chain([cross_feature::NAME, events::NAME, workflows::NAME, strong::NAME])
+    use stator_simulation::{buckets, cross_feature, events, regions::strong, user_pools, workflows};
+    let own = [cross_feature::NAME, events::NAME, workflows::NAME, strong::NAME, buckets::NAME, user_pools::NAME];
+    stator_workloads::NAMES.into_iter().chain(own)
 }
 
 /// Returns the parser for the values of `--workloads`.

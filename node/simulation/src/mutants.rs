@@ -9,7 +9,7 @@ use crate::{
     run::{RunSettings, run},
     scenarios::{self, Scenario, ScenarioResult},
     swarm::mix,
-    throttling,
+    throttling, user_pools,
 };
 use stator_mutants::Mutant;
 use std::{ops::Range, time::Duration};
@@ -121,6 +121,7 @@ pub fn test_for(mutant: Mutant) -> MutantTest {
         | Mutant::ForgetBeforeFinished
         | Mutant::DropOldIntents
         | Mutant::SkipReadValidation => TRANSACTED,
+        Mutant::ClaimAliasWithoutFencing => swarm(&[user_pools::NAME], 15, 1),
         other => match first_mixed_seed(other) {
             Some(first) => MutantTest::Mixed { first },
             None => scenario_for(other).map_or(swarm(&[], 12, 1), MutantTest::Scenario),
@@ -196,7 +197,23 @@ fn scenario_for(mutant: Mutant) -> Option<Scenario> {
         Mutant::FinishFirstSuccessorOnly => scenarios::SPLIT_BEFORE_FINISH,
         Mutant::DeliverBeforePredecessor => scenarios::INDEX_SUCCESSOR_AHEAD,
         Mutant::DeliverByToken => scenarios::INDEX_MERGES_DURING_DELIVERY,
-        _ => return archive_scenario_for(mutant),
+        _ => return archive_scenario_for(mutant).or(application_scenario_for(mutant)),
+    })
+}
+
+/// Like [`scenario_for`], for the mutants in buckets and user pools.
+fn application_scenario_for(mutant: Mutant) -> Option<Scenario> {
+    Some(match mutant {
+        Mutant::CommitIntoDeletedBucket => scenarios::BUCKET_DELETION,
+        Mutant::CommitWithoutPrecondition
+        | Mutant::CollectNamedBlobs
+        | Mutant::CollectBackedUpBlobs
+        | Mutant::KeepPartsOfEndedUpload => scenarios::OBJECT_COLLECTION,
+        Mutant::KeepRedeemedCode
+        | Mutant::AcceptUsedChallenge
+        | Mutant::UnreadableSessionIsMissing
+        | Mutant::IgnoreFailedSignOut => scenarios::USER_POOL_OUTAGE,
+        _ => return None,
     })
 }
 

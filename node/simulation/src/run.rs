@@ -20,7 +20,7 @@ use crate::{
     replicas::{compare, differences, dump_state, integrity_errors},
     resize::{await_resizes, force_resizes},
     round_trip::round_trip,
-    side_workloads,
+    side_workloads::{self, OptionalWorkloads},
     successors::{promote_recovered_replicas, rotate_all_leaders},
     swarm::mix,
     workflows::{self, Workflows},
@@ -159,6 +159,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
     let cross = mix.has(cross_feature::NAME).then(|| CrossFeature::new(&cluster, &mix, context));
     let events = mix.has(events::NAME).then(|| Events::new(&cluster, &mix));
     let orders = mix.has(workflows::NAME).then(|| Workflows::new(&cluster, &mix));
+    let optional = OptionalWorkloads::new(&cluster, &mix);
     let result = async {
         prepare(&cluster, &mix, &workloads).await?;
         if let Some(table) = workloads.iter().find_map(|running| running.workload.global_table())
@@ -166,7 +167,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
         {
             remote = Some(RemoteRegion::start(&cluster, table, mix.cluster.clone()).await?);
         }
-        let faults = run_clients(&cluster, &mix, &workloads, remote.as_ref()).boxed_local();
+        let faults = optional.around(run_clients(&cluster, &mix, &workloads, remote.as_ref()).boxed_local());
         side_workloads::run_during(faults, events.as_ref(), orders.as_ref(), (cross.as_ref(), strong.as_ref())).await?;
         final_checks(&cluster, &mix, &workloads, remote.as_ref()).await
     };
@@ -179,7 +180,7 @@ async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
     let workloads: Vec<_> = workloads.iter().chain(strong.iter().map(|strong| &strong.run)).collect();
     let (mut counts, mut stats) = (Counts::default(), BTreeMap::new());
     let others = cross.iter().map(CrossFeature::counts).chain(events.iter().map(|events| events.counts()));
-    let others = others.chain(orders.iter().map(|orders| orders.counts()));
+    let others = others.chain(orders.iter().map(|orders| orders.counts())).chain(optional.counts());
     for of in workloads.iter().map(|running| running.history.counts()).chain(others) {
         counts.succeeded += of.succeeded;
         counts.failed += of.failed;

@@ -6,6 +6,7 @@
 //! scenario catches.
 
 pub(crate) mod api_client;
+mod applications;
 mod archive;
 mod balancing;
 mod caches;

@@ -1,5 +1,5 @@
-//! The object stores of a simulated cluster (its backup archive and clients' buckets), with latency and fault
-//! injection.
+//! The object stores of a simulated cluster (its backup archive, the bytes of its own buckets, and outside buckets),
+//! with latency and fault injection.
 //!
 //! A call runs in the store's task, not the node's, so a write in flight completes even if its caller has died.
 
@@ -153,7 +153,11 @@ impl ArchiveSetup {
 pub struct Stores {
     world: Arc<World>,
     pub archive: Arc<MemoryObjects>,
+    /// The bytes of the objects in the cluster's own buckets.
+    pub objects: Arc<MemoryObjects>,
     pub buckets: Arc<MemoryBuckets>,
+    /// The keys that nodes have deleted from any store.
+    pub deleted_keys: Mutex<BTreeSet<String>>,
     /// The archive configuration for nodes that start from now on.
     pub setup: Mutex<ArchiveSetup>,
     /// If set, opening exactly this bucket fails with this error.
@@ -165,9 +169,9 @@ pub struct Stores {
 
 impl Stores {
     pub fn new(world: Arc<World>) -> Arc<Stores> {
-        let (buckets, setup, refused, rule, healings, listings) = Default::default();
-        let archive = Arc::new(MemoryObjects::new("archive"));
-        Arc::new(Stores { world, archive, buckets, setup, refused, rule, healings, listings })
+        let (buckets, deleted_keys, setup, refused, rule, healings, listings) = Default::default();
+        let [archive, objects] = ["archive", "objects"].map(|name| Arc::new(MemoryObjects::new(name)));
+        Arc::new(Stores { world, archive, objects, buckets, deleted_keys, setup, refused, rule, healings, listings })
     }
 
     /// Installs a rule that chooses the fault, if any, for each call from now on.
@@ -194,6 +198,11 @@ impl Stores {
         let matching = objects.filter(|(key, _)| substrings.iter().all(|part| key.contains(part)));
         let compression = |key: &str| if key.ends_with(".gz") { Compression::Gzip } else { Compression::None };
         matching.flat_map(|(key, stored)| lines_of(&stored, compression(&key))).collect()
+    }
+
+    /// Opens the store of the cluster's own buckets for one node.
+    pub(crate) fn open_objects(self: &Arc<Stores>, node: NodeId) -> Arc<dyn Objects> {
+        Arc::new(StoreHandle { stores: self.clone(), node, objects: self.objects.clone(), listings: Arc::default() })
     }
 
     /// Opens the archive and the clients' buckets for one node.
@@ -340,6 +349,7 @@ impl Objects for StoreHandle {
         Box::pin(self.call(("delete", key), |handle, key| {
             Box::pin(async move {
                 handle.listings.lock().record_deletion(handle.node, &key);
+                handle.stores.deleted_keys.lock().insert(key.clone());
                 handle.objects.delete(&key).await
             })
         }))

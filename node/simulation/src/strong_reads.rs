@@ -20,7 +20,7 @@ pub fn gateway_for(node: &Arc<Node>, operation: &Operation) -> Option<DynamoDbEn
 
 /// Returns a gateway that makes all reads strongly consistent.
 pub fn strong_gateway(node: &Arc<Node>) -> DynamoDbEndpoint {
-    gateway_of(node, Arc::new(StrongReadClient(node.partition_client())), None)
+    gateway_of(node, Arc::new(StrongReadClient(node.partition_client())), |backends| backends)
 }
 
 /// A partition client that makes every read strongly consistent.

@@ -1,13 +1,13 @@
 //! Swarm testing: derives the workloads, faults and settings of a run from its seed.
 
 use crate::{
-    balancer, cross_feature, events,
+    balancer, buckets, cross_feature, events,
     faults::{Fault, Kind, plan, with_kind},
     mix::Mix,
     regions::strong,
     run::RunSettings,
     stores::ArchiveSetup,
-    workflows,
+    user_pools, workflows,
     world::Rng,
 };
 use stator_assembly::AllSettings;
@@ -27,6 +27,7 @@ pub fn weight(workload: &str) -> u64 {
         "cached" | "global-index" | "restore" => 4,
         "counter" | "local-index" | "stream" => 3,
         "tables" | "trigger" | "set" | "ttl" | cross_feature::NAME | events::NAME => 2,
+        buckets::NAME | user_pools::NAME => 2,
         _ => 1,
     }
 }
@@ -178,6 +179,14 @@ impl Mix {
         }
         self
     }
+
+    /// Adds object store faults to the workload `buckets`.
+    fn with_buckets(mut self, seed: u64, settings: &RunSettings) -> Mix {
+        if self.has(buckets::NAME) && self.archive.is_none() && settings.kinds.is_empty() {
+            self.faults = with_kind(Kind::Store, &mut Rng::new(seed ^ 0xb0c8_e750_b0c8_e750), self.faults);
+        }
+        self
+    }
 }
 
 /// Derives the configuration of a run from its seed.
@@ -234,6 +243,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
     .with_bank_clock_limit()
     .with_limit(&mut later_rng)
     .with_archive(seed, settings)
+    .with_buckets(seed, settings)
     .with_balancer(seed, settings)
     .with_disk_faults(seed, settings)
     .with_zones(seed, settings)

@@ -173,4 +173,10 @@ impl Tasks for NodeTasks {
             work();
         })
     }
+
+    /// Takes no simulated time. Otherwise a run would depend on the machine's cores, by which callers limit such work.
+    fn spawn_low_priority(&self, _name: &'static str, work: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
+        work();
+        Ok(())
+    }
 }

@@ -54,6 +54,15 @@ impl Rng {
     }
 }
 
+/// The services that nodes start only for their workloads, so that they change no other run.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct OptionalServices {
+    /// The grace period of the objects' garbage collector, or `None` if nodes serve no buckets.
+    pub object_grace_period: Option<Duration>,
+    pub has_cluster_backups: bool,
+    pub has_user_pools: bool,
+}
+
 pub struct World {
     started: Instant,
     rng: Mutex<Rng>,
@@ -69,6 +78,9 @@ pub struct World {
     pub(crate) error_logs: Mutex<BTreeMap<String, Vec<String>>>,
     /// Whether nodes start as with `--allow-faults`.
     pub(crate) allows_faults: AtomicBool,
+    pub(crate) services: Mutex<OptionalServices>,
+    /// The body of the last mail to each address.
+    pub(crate) mails: Mutex<BTreeMap<String, String>>,
 }
 
 impl World {
@@ -85,6 +97,8 @@ impl World {
             invocations: Mutex::default(),
             error_logs: Mutex::default(),
             allows_faults: AtomicBool::new(false),
+            services: Mutex::default(),
+            mails: Mutex::default(),
         })
     }
 

@@ -1,15 +1,16 @@
-//! Sends the requests of the `events` and `workflows` workloads to random nodes.
+//! Sends the requests of the workloads of other services than DynamoDB to random nodes.
 
 use crate::{
     client::{CLIENT_TIMEOUT, POLL_INTERVAL, POLLS_MAX},
     cluster::Cluster,
 };
 use bytes::Bytes;
+use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 use stator_gateway::Peer;
-use stator_workloads::Counts;
+use stator_workloads::{Counts, client::Failure};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::oneshot,
@@ -18,6 +19,7 @@ use tokio::{
 
 /// The longest `WaitTimeSeconds` of a receive.
 pub(super) const WAIT_MAX_S: u64 = 2;
+const TRACED_BYTES_MAX: usize = 400;
 /// Parts of the client errors that valid requests can get: for overload, for an outdated handle or iterator, and for a
 /// redrive that has started or ended since it was listed.
 const EXPECTED_ERRORS: [&str; 8] = [
@@ -41,6 +43,7 @@ pub(crate) enum Request {
     Kinesis(&'static str, Json),
     Firehose(&'static str, Json),
     StepFunctions(&'static str, Json),
+    Cognito(&'static str, Json),
     /// The schedule's name, and the request's body.
     CreateSchedule(String, Json),
     DeleteSchedule(String),
@@ -50,7 +53,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    fn to_http(&self) -> http::Request<Bytes> {
+    pub fn to_http(&self) -> http::Request<Bytes> {
         let post = |path: &str, kind: &str| http::Request::post(path).header("content-type", kind);
         let json = |target: String| post("/", "application/x-amz-json-1.0").header("x-amz-target", target);
         let (head, body) = match self {
@@ -61,6 +64,9 @@ impl Request {
             Request::Firehose(operation, body) => (json(format!("Firehose_20150804.{operation}")), body.to_string()),
             Request::StepFunctions(operation, body) => {
                 (json(format!("AWSStepFunctions.{operation}")), body.to_string())
+            }
+            Request::Cognito(operation, body) => {
+                (json(format!("AWSCognitoIdentityProviderService.{operation}")), body.to_string())
             }
             Request::Sns(action, parameters) => {
                 let encode =
@@ -105,7 +111,8 @@ impl Api {
 
     /// Like [`send`](Self::send), but also returns the response for one of the given errors. Its `__type` has the name.
     pub async fn send_allowing(&self, request: &Request, errors: &[&str]) -> Result<Option<Json>, String> {
-        let (status, body) = self.exchange(request).await.unwrap_or((503, Vec::new()));
+        let response = self.exchange(request.to_http()).await;
+        let (status, body) = response.map_or((503, Bytes::new()), |it| (it.status().as_u16(), it.into_body()));
         let text = String::from_utf8_lossy(&body);
         self.cluster.world.trace_event(|| format!("{request:?}: {status} {text}"));
         let response: Json = serde_json::from_slice(&body).unwrap_or_default();
@@ -139,19 +146,47 @@ impl Api {
         Err(format!("{request:?} failed {POLLS_MAX} times"))
     }
 
-    async fn exchange(&self, request: &Request) -> Option<(u16, Vec<u8>)> {
+    /// Sends a request, and leaves the meaning of the response to the caller. Pauses after an outage.
+    pub async fn call(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Failure> {
+        let start = |body: &Bytes| String::from_utf8_lossy(&body[..body.len().min(TRACED_BYTES_MAX)]).into_owned();
+        let (world, sent) = (&self.cluster.world, request.clone());
+        let (started, response) = (world.now(), self.exchange(request).await);
+        world.trace_event(|| {
+            let outcome = response.as_ref().map(|response| (response.status(), start(response.body())));
+            let (method, uri, target) = (sent.method(), sent.uri(), sent.headers().get("x-amz-target"));
+            format!("{method} {uri} {target:?} {:?} from {started:?}: {outcome:?}", start(sent.body()))
+        });
+        match response.as_ref().map(|response| response.status().as_u16()) {
+            Ok(..400) => self.counts.lock().succeeded += 1,
+            Ok(400..500) => self.counts.lock().failed += 1,
+            _ => {
+                self.counts.lock().unknown += 1;
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        response
+    }
+
+    async fn exchange(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Failure> {
         let (nodes, world) = (self.cluster.nodes(), &self.cluster.world);
         let latency = || world.with_rng(|rng| rng.between(Duration::from_micros(100), Duration::from_millis(3)));
         sleep(latency()).await;
-        let node = *nodes.get(world.with_rng(|rng| rng.below(nodes.len() as u64)) as usize)?;
-        let (gateway, (head, body)) = (self.cluster.gateway(node)?.gateway, request.to_http().into_parts());
-        let (sender, receiver) = oneshot::channel();
+        let node = nodes.get(world.with_rng(|rng| rng.below(nodes.len() as u64)) as usize);
+        let running =
+            node.and_then(|node| Some((self.cluster.gateway(*node)?.gateway, self.cluster.environment(*node)?)));
+        let (gateway, environment) = running.ok_or_else(|| Failure::Definite("connection refused".to_owned()))?;
+        let ((head, body), (sender, receiver)) = (request.into_parts(), oneshot::channel());
         // The request is a task of the node, so that it ends with the node's process.
-        let serving = async move { drop(sender.send(gateway.route_complete(&head, body, Peer::default()).await)) };
-        self.cluster.environment(node)?.tasks.spawn("request", Box::pin(serving));
-        let response = timeout(CLIENT_TIMEOUT + Duration::from_secs(WAIT_MAX_S), receiver).await.ok()?.ok()?;
+        let serving = async move {
+            let response = gateway.route_complete(&head, body, Peer::default()).await;
+            let (head, body) = response.expect("a service recognizes the request").into_parts();
+            let Ok(body) = body.collect().await;
+            drop(sender.send(http::Response::from_parts(head, body.to_bytes())));
+        };
+        environment.tasks.spawn("request", Box::pin(serving));
+        let response = timeout(CLIENT_TIMEOUT + Duration::from_secs(WAIT_MAX_S), receiver).await;
+        let response = response.ok().and_then(Result::ok).ok_or_else(|| Failure::Unknown("no response".to_owned()))?;
         sleep(latency()).await;
-        let response = response.expect("a service recognizes the request");
-        Some((response.status().as_u16(), response.body().chunks().flatten().copied().collect()))
+        Ok(response)
     }
 }

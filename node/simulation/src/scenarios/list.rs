@@ -434,4 +434,10 @@ scenarios! {
     LATE_DELIVERY = "late-delivery", resized_indexes::late_delivery;
     /// A new leader gets reads while its heartbeats are acknowledged, but its first log entry is not.
     NEW_LEADER_READ = "new-leader-read", outages::new_leader_read;
+    /// Buckets are deleted during several copies of a PutObject or a CompleteMultipartUpload.
+    BUCKET_DELETION = "bucket-deletion", applications::bucket_deletion;
+    /// Objects are replaced, backed up and collected, while the store fails and the only node crashes.
+    OBJECT_COLLECTION = "object-collection", applications::object_collection;
+    /// Users sign up, in and out, and compete for aliases, while two of three nodes are down for a time.
+    USER_POOL_OUTAGE = "user-pool-outage", applications::user_pool_outage;
 }
