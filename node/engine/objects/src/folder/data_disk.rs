@@ -7,6 +7,9 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+/// The archive may always write a file of this size, because it frees space only while it can renew its lease.
+const LEASE_BYTES_MAX: usize = 4 << 10;
+
 /// The file system of the node's data directory. Clones share their state, because the stores are set up before the
 /// directory is opened.
 #[derive(Clone, Default)]
@@ -16,8 +19,7 @@ pub struct DataDisk {
 }
 
 impl DataDisk {
-    /// Returns a clone whose small files may use half of the reserve. The archive needs that, because it frees space
-    /// only while it can renew its lease.
+    /// Returns a clone whose small files may use half of the reserve, so that the last changes are still archived.
     #[must_use]
     pub fn for_archive(&self) -> DataDisk {
         DataDisk { small_files_use_reserve: true, ..self.clone() }
@@ -36,6 +38,7 @@ impl DataDisk {
         let Some((_, space)) = shared else { return Ok(None) };
         // `Space::reserve` grants every small file, but there can be any number of them.
         let fits = match self.small_files_use_reserve {
+            true if bytes <= LEASE_BYTES_MAX => true,
             true => space.measure().is_none_or(|space| space.free_bytes >= space.reserve_bytes / 2),
             false => space.has_room(),
         };
@@ -69,8 +72,10 @@ mod tests {
             disk.set(folder.path(), Space::new(move || Some(free)));
             for (disk, fits) in [disk.clone(), disk.for_archive()].into_iter().zip(expected) {
                 let objects = FolderObjects::new(folder.path().to_owned()).beside(disk);
-                assert_eq!(objects.put("a", vec![0; 1_000].into()).await.is_ok(), fits, "{free_mib}");
+                assert_eq!(objects.put("a", vec![0; 10_000].into()).await.is_ok(), fits, "{free_mib}");
             }
+            let archive = FolderObjects::new(folder.path().to_owned()).beside(disk.for_archive());
+            archive.put("lease", vec![0; 1_000].into()).await.expect("the lease always fits");
         }
     }
 }
