@@ -10,12 +10,14 @@ from types import SimpleNamespace
 import pytest
 from botocore.exceptions import ClientError
 
+from buckets import segments
 from cluster import binary, start, started_nodes, wait_until
 from conftest import create_table
 from test_backup_commands import KEY, point_in_time, started, stator
 from test_backups import recover
 from test_bucket_services import OwnBucket
 from test_cluster_backup import connect, contents, new_cluster, restore, wait_until_resolved  # noqa: F401
+from test_user_pools import race
 
 pytestmark = pytest.mark.slow
 PASSWORD, EMAIL, PICTURE = "Correct-horse-7", "ada@example.com", bytes(range(256)) * 1_000
@@ -41,22 +43,23 @@ def sign_in(cluster, client, flow="USER_PASSWORD_AUTH", **parameters):
     return reply["AuthenticationResult"]
 
 
+def has_scans(archive, kinds):
+    """Returns whether the latest snapshot names scans of these kinds."""
+    snapshots = sorted(archive.glob("metadata/snapshots/0*"))
+    needed = "".join(json.loads(snapshots[-1].read_bytes().partition(b"\n")[0])["code"]) if snapshots else None
+    return needed is not None and all(f"metadata/{kind}/" in needed for kind in kinds)
+
+
 def start_backups(cluster, archive, kinds):
     """Starts the backups, and waits for a snapshot that names scans of these kinds, which have all earlier writes."""
     create_table(cluster.client(), "orders")
     recover(cluster.client(), "orders")
-
-    def has_scans():
-        snapshots = sorted(archive.glob("metadata/snapshots/0*"))
-        needed = "".join(json.loads(snapshots[-1].read_bytes().partition(b"\n")[0])["code"]) if snapshots else None
-        return needed is not None and all(f"metadata/{kind}/" in needed for kind in kinds)
-
-    wait_until(has_scans, description="a snapshot with the scans")
+    wait_until(lambda: has_scans(archive, kinds), description="a snapshot with the scans")
     wait_until_resolved(cluster)
 
 
 def blobs(store):
-    return {path for path in store.rglob("*") if path.is_file() and len(path.relative_to(store).parts) > 2}
+    return set(segments(store))
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +93,11 @@ def test_restore_brings_back_users_without_sessions_and_objects_with_their_rules
     assert "restored 1 user," in output and "restored 202 objects," in output and lost.pool in output
 
     cognito = connect("cognito-idp", cluster)
-    assert cognito.get_user(AccessToken=sign_in(cluster, lost.client)["AccessToken"])["Username"] == "ada"
+    wait_until(lambda: race(lambda _: sign_in(cluster, lost.client), 1) == [""], description="the pool's new keys")
+    token = sign_in(cluster, lost.client)["AccessToken"]
+    assert cognito.get_user(AccessToken=token)["Username"] == "ada"
+    # The header has the key's id.
+    assert token.split(".")[0] != lost.AccessToken.split(".")[0]
     groups = cognito.admin_list_groups_for_user(UserPoolId=lost.pool, Username="ada")["Groups"]
     assert [group["GroupName"] for group in groups] == ["staff"]
     with pytest.raises(ClientError, match="NotAuthorizedException"):
