@@ -58,6 +58,9 @@ pub(crate) struct Collector {
     store: Arc<ObjectStore>,
     expiry: Expiry,
     candidates: BTreeMap<u128, Candidate>,
+    pub(crate) candidates_max: usize,
+    /// The unreferenced blobs of the current pass for which `candidates` had no room.
+    postponed: u64,
     pass: u32,
     /// When the current pass started, which is before all that it has observed.
     started: Duration,
@@ -76,8 +79,16 @@ impl ObjectStore {
 
 impl Collector {
     pub fn new(store: Arc<ObjectStore>) -> Collector {
-        let (expiry, candidates) = (Expiry::new(&store), BTreeMap::new());
-        Collector { store, expiry, candidates, pass: 0, started: Duration::ZERO, deleting: Duration::ZERO }
+        Collector {
+            expiry: Expiry::new(&store),
+            store,
+            candidates: BTreeMap::new(),
+            candidates_max: CANDIDATES_MAX,
+            postponed: 0,
+            pass: 0,
+            started: Duration::ZERO,
+            deleting: Duration::ZERO,
+        }
     }
 
     async fn run(mut self, node: Arc<Node>) {
@@ -97,11 +108,11 @@ impl Collector {
         }
     }
 
-    /// Runs one pass.
+    /// Runs one pass. It also fails if it has not kept up, so that the status says why the store grows.
     pub async fn collect(&mut self) -> Result<(), StoreError> {
         let store = self.store.clone();
         (self.pass, self.started) = (self.pass.wrapping_add(1), store.environment.clock.elapsed());
-        self.deleting = Duration::ZERO;
+        (self.deleting, self.postponed) = (Duration::ZERO, 0);
         // An abort fails on a full disk, which the rest of the pass may free.
         let expired = self.expiry.abort_idle_uploads(&store).await;
         let Some(writer) = store.location.start_collection().await? else { return expired };
@@ -132,6 +143,13 @@ impl Collector {
         store.metrics.stored_bytes.set(stored_bytes as i64);
         let objects = store.rows.count_objects().await?;
         *store.usage.lock() = Some((objects, stored_bytes));
+        if self.postponed > 0 {
+            let (postponed, max) = (self.postponed, self.candidates_max);
+            return Err(StoreError::Unavailable(format!(
+                "{postponed} replaced or deleted objects wait behind {max} others. If that number keeps rising, \
+                 replace and delete fewer objects"
+            )));
+        }
         expired
     }
 
@@ -198,10 +216,10 @@ impl Collector {
     /// Records that a blob is unreferenced. `due` is the end of a grace period that starts now.
     fn is_deletable(&mut self, id: u128, bytes: u64, due: Duration) -> bool {
         let new = Candidate { bytes, is_abandoned: false, due, pass: self.pass };
-        let has_room = self.candidates.len() < CANDIDATES_MAX;
+        let has_room = self.candidates.len() < self.candidates_max;
         match self.candidates.get_mut(&id) {
             None if has_room => _ = self.candidates.insert(id, new),
-            None => {}
+            None => self.postponed += 1,
             Some(known) if known.bytes != bytes => *known = new,
             Some(known) if !known.is_abandoned && known.due <= self.started => {
                 *known = Candidate { is_abandoned: true, ..new };

@@ -282,6 +282,24 @@ fn collector_deletes_only_unreferenced_blobs_after_two_grace_periods() {
 }
 
 #[test]
+fn collector_that_has_no_room_for_all_unreferenced_blobs_reports_it_and_catches_up() {
+    with_fixture(async |f| {
+        f.collector.candidates_max = 1;
+        for bytes in [b"1", b"2", b"3"] {
+            f.put("a", bytes).await;
+        }
+        let error = f.collector.collect().await.unwrap_err().to_string();
+        assert!(error.starts_with("1 replaced or deleted objects wait behind 1 others"), "{error}");
+        for _ in 0..4 {
+            f.store.environment.sleep(GRACE_PERIOD).await;
+            _ = f.collector.collect().await;
+        }
+        f.collect(4).await;
+        assert_eq!(f.segments().len(), 1);
+    });
+}
+
+#[test]
 fn collector_aborts_an_upload_without_new_parts_but_not_after_a_jump_of_the_clock() {
     with_fixture(async |f| {
         let (idle, active) = (f.create_upload("a", None).await, f.create_upload("b", None).await);
