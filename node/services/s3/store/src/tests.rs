@@ -250,7 +250,7 @@ fn operation_on_a_deleted_bucket_fails_instead_of_finding_nothing() {
 #[test]
 fn failed_upload_deletes_its_segments_without_a_grace_period() {
     with_fixture(async |f| {
-        f.store.start_collector(&f.nodes.node(1));
+        f.store.start_collector(f.nodes.node(1));
         let (bytes, upload) = (pattern(2 * MIB + 1), f.create_upload("b", None).await);
         f.put("a", b"1").await;
         f.put_part(&upload, 1, b"part").await;
