@@ -77,8 +77,8 @@ TARGETS = {
     "text-vector-search": Section(vectors.text_vector_search, 2.5, 0),
     "invoke-cost": Section(functions.invoke_cost, 1, 1),
     "cold-start": Section(functions.cold_start, 3, 0),
-    "objects": Section(objects.objects, 4, 0),
-    "user-pools": Section(user_pools.user_pools, 4, 0),
+    "objects": Section(objects.objects, 5, 0),
+    "user-pools": Section(user_pools.user_pools, 3, 0),
 }
 SECTIONS = DEFAULT | TARGETS
 GROUPS = {"targets": [*TARGETS], "none": []}

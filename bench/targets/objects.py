@@ -22,7 +22,7 @@ from ..run import BenchError, alternate, data_folder
 
 MIB = 2**20
 OBJECT_MIB = 64
-ROUNDS = 7
+ROUNDS = 3
 CLIENTS = (1, 4)
 # A turn writes this many objects, and then reads each of them several times, because reads are faster.
 OBJECTS, READS = 4, 4
@@ -156,9 +156,9 @@ def _accepts_uploads(client, body):
 
 
 @contextmanager
-def _stator(run, store=None):
+def _stator(run, store=None, prefix=""):
     """Yields the client of a new node whose store is the server of the client `store`, or the default folder."""
-    flags = ["--object-store", f"s3://{BUCKET}/objects", "--s3-endpoint", f"http://{store.host}"] if store else []
+    flags = ["--object-store", f"s3://{BUCKET}/{prefix}", "--s3-endpoint", f"http://{store.host}"] if store else []
     variables = [f"{name}={value}" for name, value in (STORE_KEY | {"AWS_REGION": REGION}).items()]
     with servers.stator(run, "stator", flags=flags, wrapper=["env", *variables]) as stator:
         pids = {"node_cpu_s": stator.pids[0]} | (store.pids if store else {})
@@ -170,10 +170,11 @@ def _stator(run, store=None):
 def objects(run):
     """Memory is measured on new nodes, because a used one keeps memory that it has freed."""
     body = os.urandom(OBJECT_MIB * MIB)
-    with _seaweedfs(run, body) as store, _stator(run, store) as stator:
-        _throughput(run, "seaweedfs", [stator, store], body)
-    with _seaweedfs(run, body) as store, _stator(run, store) as stator:
-        _memory(run, "seaweedfs", stator, body)
+    with _seaweedfs(run, body) as store:
+        with _stator(run, store, "throughput") as stator:
+            _throughput(run, "seaweedfs", [stator, store], body)
+        with _stator(run, store, "memory") as stator:
+            _memory(run, "seaweedfs", stator, body)
     with data_folder() as folder, _stator(run) as stator:
         _throughput(run, "folder", [stator, Files(folder)], body)
     with _stator(run) as stator:

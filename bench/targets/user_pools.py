@@ -13,11 +13,12 @@ from user_pools import PASSWORD, Pool
 from ..apis import HANDLER, PATH, ROUTE, Turn
 from ..run import BenchError, alternate
 from ..workers import cpu_until_idle
-from .abusive_resources import PERIOD_SECONDS, ROUNDS, TOP_RATE_SHARE, Abuse, get_items, node_with_items, top_rate
+from .abusive_resources import ROUNDS, TOP_RATE_SHARE, Abuse, get_items, node_with_items, top_rate
 from .blocked_flushes import p99_ms
 
 # The routes differ by less than the machine's speed varies, so their turns are short and many.
-ROUTE_ROUNDS, ROUTE_SECONDS = 21, 1
+ROUTE_ROUNDS, ROUTE_SECONDS = 15, 1
+PERIOD_SECONDS = 5
 FIRST_ADDRESS = IPv4Address("127.1.0.1")
 SIGNED_IN, THROTTLED = "signed in", "TooManyRequestsException"
 
