@@ -273,7 +273,7 @@ scenarios! {
     /// The leader that runs a trigger loses power shortly after a function call, on a table with little load. No record
     /// may be delivered twice.
     IDLE_TRIGGER_CRASH = "idle-trigger-crash", triggers::idle_trigger_crash;
-    /// A fault rule repeats a trigger's second batch. The function must get nothing else twice or out of order.
+    /// A fault rule repeats a trigger's batches. The function must get each one exactly twice, and in order.
     REPEATED_BATCH = "repeated-batch", triggers::repeated_batch;
     /// Functions fail permanently, and the leader crashes while it notifies their on-failure destinations.
     DISCARDED_RECORDS = "discarded-records", triggers::discarded_records;

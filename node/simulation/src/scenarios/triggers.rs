@@ -142,13 +142,16 @@ pub(super) fn repeated_batch(seed: u64) -> ScenarioResult {
         let mut result = ScenarioResult::default();
         create_streamed_table(ctx, TABLE, "NEW_IMAGE").await;
         create_mapping(ctx, 1, StartingPosition::TrimHorizon, calling(HEALTHY)).await;
-        let rule = Rule { kind: "repeated-batch".to_owned(), nth: Some(2), ..Rule::default() };
+        // The rule hits every batch, because each node counts its own matches and the leader may change.
+        let rule = Rule { kind: "repeated-batch".to_owned(), ..Rule::default() };
         ctx.cluster.restart_with_fault_rules(vec![rule]).await.expect("the rule is valid");
         for value in 0..3 {
             write(ctx, value..value + 1).await;
             received(ctx, HEALTHY, value).await;
+            sleep(WRITE_PAUSE).await;
         }
-        result.record(check_eq("values received by the function", received(ctx, HEALTHY, 2).await, vec![0, 1, 1, 2]));
+        let values = received(ctx, HEALTHY, 2).await;
+        result.record(check_eq("values received by the function", values, vec![0, 0, 1, 1, 2, 2]));
         result
     })
 }
