@@ -302,8 +302,11 @@ impl Restorer<'_> {
         let mut steps = independent_steps(snapshot, &self.node.catalog())?;
         steps.extend(snapshot.user_pools.steps(&self.node.catalog()));
         steps.extend(snapshot.apis.steps(&self.node.catalog()));
+        // A bucket with notification rules comes after everything that its events can reach.
+        let with_rules = self.own_bucket_steps().await?;
+        steps.retain(|step| with_rules.iter().all(|bucket| bucket.resource != step.resource));
+        steps.extend(with_rules);
         failed += self.apply_steps(steps).await?;
-        failed += self.restore_own_bucket_rules().await?;
         // Schedules come after IAM, so that clients do not wait for a million of them.
         Ok(failed + self.restore_schedules().await?)
     }

@@ -47,17 +47,19 @@ impl Restorer<'_> {
         self.apply_steps(steps).await
     }
 
-    /// Restores the notification rules of the cluster's own buckets, and returns how many have failed.
-    pub(super) async fn restore_own_bucket_rules(&self) -> Result<u64, ArchiveError> {
-        let random = || self.node.environment().random.next_u128();
-        let steps = self.plan.snapshot.events.own_bucket_steps(&self.node.catalog(), random);
+    /// Returns the steps that restore buckets together with their notification rules. Call it after the objects have
+    /// been restored.
+    pub(super) async fn own_bucket_steps(&self) -> Result<Vec<Step>, ArchiveError> {
+        let (snapshot, random) = (&self.plan.snapshot, || self.node.environment().random.next_u128());
+        let buckets = stator_s3_model::state::backed_up_buckets(&snapshot.independent);
+        let steps = snapshot.events.own_bucket_steps(&self.node.catalog(), buckets, random);
         // Otherwise the last restored objects could cause events.
         if !steps.is_empty()
             && let Err(error) = drain_changes(&messages(self.node), &self.node.partition_client()).await
         {
             return failure(format!("cannot start the events of buckets: {error}"));
         }
-        self.apply_steps(steps).await
+        Ok(steps)
     }
 
     /// Applies the steps in order, and returns how many have failed.

@@ -2,6 +2,7 @@
 //! the catalog: see [`schedules`](crate::state::schedules).
 
 use crate::state::{
+    ClusterBackupChange,
     kinesis::KinesisResources,
     mappings::{self, StoredMapping, StoredQueue, StoredStream},
 };
@@ -11,6 +12,7 @@ use stator_eventbridge_model::state::{Bus, BusChange, Buses, DEFAULT_BUS, Rule};
 use stator_firehose_service::state::{DeliveryStream, DeliveryStreams, FirehoseChange};
 use stator_lambda_model::state::LambdaCatalog;
 use stator_object_events_service::state::{BucketChange, BucketUpdate, Configuration, NotifyingBuckets};
+use stator_s3_model::state::{Bucket, Buckets};
 use stator_scheduler_service::state::{DEFAULT_GROUP, Group, GroupChange, Groups};
 use stator_sns_model::state::{Confirmation, ConfirmationState, Subscription, Topic, TopicChange, Topics};
 use stator_sqs_model::state::{Queue, QueueChange, Queues};
@@ -153,16 +155,23 @@ impl EventResources {
         steps
     }
 
-    /// Returns the steps for the rules of the cluster's own buckets, which must have been restored.
-    pub fn own_bucket_steps(&self, catalog: &Catalog, random: impl Fn() -> u128) -> Vec<Step> {
-        let missing =
-            self.own_bucket_rules.iter().filter(|(name, _)| NotifyingBuckets::current(catalog, name).is_none());
-        let step = |(name, (id, rules)): (&String, &(u128, Arc<Configuration>))| {
+    /// Returns the steps for those of `buckets` that have notification rules, and whose names and ids are free.
+    pub fn own_bucket_steps(
+        &self,
+        catalog: &Catalog,
+        buckets: Vec<Arc<Bucket>>,
+        random: impl Fn() -> u128,
+    ) -> Vec<Step> {
+        let known = catalog.section::<Buckets>();
+        let missing = buckets.into_iter().filter(|one| known.with_id(one.id).or(known.get(&one.name)).is_none());
+        let step = |bucket: Arc<Bucket>| {
+            let (id, rules) = self.own_bucket_rules.get(&bucket.name)?;
             let update = BucketUpdate::Own { id: *id, expected: None, new: rules.clone() };
-            let change = BucketChange { name: name.clone(), update, random: random() };
-            Step { resource: format!("rules of bucket {name}"), change: Some(change.into()) }
+            let rules = BucketChange { name: bucket.name.clone(), update, random: random() };
+            let resource = bucket.restored_resource();
+            Some(Step { resource, change: Some(ClusterBackupChange::RestoreBucket { bucket, rules }.into()) })
         };
-        missing.map(step).collect()
+        missing.filter_map(step).collect()
     }
 }
 
@@ -259,7 +268,7 @@ fn is_restored_rule(known: &Rule, rule: &Rule) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Snapshot, check_empty, tests::SNAPSHOT_2};
+    use crate::state::{RestoreOrigin, Snapshot, check_empty, tests::SNAPSHOT_2};
     use stator_catalog::testing;
     use stator_eventbridge_model::state::RuleChange;
     use stator_lambda_model::state::{MappingChange, ProcessingResult};
@@ -357,6 +366,31 @@ mod tests {
             catalog.section::<NotifyingBuckets>().0["photos"].source,
             stator_object_events_service::state::Source::Off
         );
+    }
+
+    #[test]
+    fn own_bucket_is_restored_in_one_change_with_its_rules_or_not_at_all() {
+        let rules = Arc::new(Configuration { rules: Vec::new(), sends_to_eventbridge: true });
+        let buckets = [("photos", 1), ("without-rules", 2)].map(|(name, id)| Arc::new(Bucket::new(name, id, 5)));
+        let mut catalog = new_cluster();
+        let origin = RestoreOrigin { location: "archive".to_owned(), at_ms: 5 };
+        testing::step_at(&mut catalog, ClusterBackupChange::StartRestore(origin), 1_000).unwrap();
+        let changes = |catalog: &Catalog, id| {
+            let own_bucket_rules = [("photos".to_owned(), (id, rules.clone()))].into();
+            let events = EventResources { own_bucket_rules, ..Default::default() };
+            let steps = events.own_bucket_steps(catalog, buckets.to_vec(), || 7);
+            Vec::from_iter(steps.into_iter().filter_map(|step| step.change))
+        };
+
+        let with_rules_of_another_bucket = changes(&catalog, 3).remove(0);
+        assert!(testing::step_at(&mut catalog, with_rules_of_another_bucket, 1_000).is_err());
+        assert_eq!(catalog.section::<Buckets>().get("photos"), None);
+
+        let [change] = changes(&catalog, 1).try_into().expect("only one bucket has rules");
+        testing::step_at(&mut catalog, change, 1_000).expect("the change is accepted");
+        assert_eq!(catalog.section::<Buckets>().get("photos"), Some(&buckets[0]));
+        assert_eq!(NotifyingBuckets::configuration(&catalog, "photos"), rules);
+        assert_eq!(changes(&catalog, 1), []);
     }
 
     #[test]

@@ -14,6 +14,8 @@ use stator_cloudfront_model::state::Distributions;
 use stator_iam::{Entity, Iam, replication::Replication, restore_entity};
 use stator_item::TableId;
 use stator_lambda_model::state::{Function, LambdaCatalog, LayerVersion, restore_function, restore_layer};
+use stator_object_events_service::state::{BucketChange as RulesChange, NotifyingBuckets};
+use stator_s3_model::state::{Bucket, BucketChange, Buckets};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The state of cluster backups in the catalog.
@@ -106,6 +108,13 @@ pub enum ClusterBackupChange {
         /// The result.
         result: Result<u64, String>,
     },
+    /// Adds a bucket and its notification rules, or neither, so that no write to the bucket lacks its event.
+    RestoreBucket {
+        /// The bucket, whose name and id must be new.
+        bucket: Arc<Bucket>,
+        /// The change that sets its rules.
+        rules: RulesChange,
+    },
 }
 
 stator_format::first_version!(1, ClusterBackup => "catalog's cluster backup state");
@@ -141,6 +150,7 @@ impl Section for ClusterBackup {
             ClusterBackupChange::RestoreFunction { .. }
             | ClusterBackupChange::RestoreLayer { .. }
             | ClusterBackupChange::RestoreEntity(_)
+            | ClusterBackupChange::RestoreBucket { .. }
                 if state.restore.is_none() =>
             {
                 return Err(not_restoring());
@@ -152,6 +162,13 @@ impl Section for ClusterBackup {
                 return restore_layer(catalog, name, last_version, version, at);
             }
             ClusterBackupChange::RestoreEntity(entity) => return restore_entity(catalog, entity, at),
+            ClusterBackupChange::RestoreBucket { bucket, rules } => {
+                let mut changed = catalog.clone();
+                Buckets::apply(BucketChange::Create(Box::new(Arc::unwrap_or_clone(bucket))), &mut changed, at)?;
+                NotifyingBuckets::apply(rules, &mut changed, at)?;
+                *catalog = changed;
+                return Ok(Outcome::Done);
+            }
             ClusterBackupChange::EndRestore => state.restore = None,
             ClusterBackupChange::ScheduleCopy(None) => state.copy = None,
             ClusterBackupChange::ScheduleCopy(Some((location, interval_ms))) => {

@@ -18,6 +18,13 @@ pub fn backed_up_buckets(stored: &StoredResources) -> Vec<Arc<Bucket>> {
     serde_json::from_value::<BucketResources>(buckets).unwrap_or_default().0
 }
 
+impl Bucket {
+    /// Returns the [`Step::resource`] of the step that restores this bucket.
+    pub fn restored_resource(&self) -> String {
+        format!("bucket {}", self.name)
+    }
+}
+
 impl Resources for BucketResources {
     const KEY: &str = "s3_buckets";
     const KINDS: &str = "buckets";
@@ -31,10 +38,7 @@ impl Resources for BucketResources {
         let missing = self.0.iter().filter(|bucket| buckets.with_id(bucket.id).is_none());
         let steps = missing.map(|bucket| {
             let create = || BucketChange::Create(Box::new(Bucket::clone(bucket))).into();
-            Step {
-                resource: format!("bucket {}", bucket.name),
-                change: buckets.get(&bucket.name).is_none().then(create),
-            }
+            Step { resource: bucket.restored_resource(), change: buckets.get(&bucket.name).is_none().then(create) }
         });
         steps.collect()
     }
