@@ -18,7 +18,8 @@ CI_SEEDS := --seeds 6 --seconds 15
 FULL_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
 # The flags of .cargo/config.toml, for the targets that replace them by setting RUSTFLAGS.
-BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),-C target-cpu=x86-64-v2)
+X86_RUSTFLAGS := -C target-feature=+sse4.2,+popcnt,+cmpxchg16b
+BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),$(X86_RUSTFLAGS))
 
 # Development builds select binaries with --bin, not -p, so that cargo resolves the same features everywhere and builds
 # each library only once.
