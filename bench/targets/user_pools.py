@@ -2,11 +2,12 @@
 
 import asyncio
 import json
+import re
 import time
+from contextlib import closing
 from ipaddress import IPv4Address
 from urllib.parse import urlsplit
 
-import aiohttp
 import web
 from user_pools import PASSWORD, Pool
 
@@ -20,6 +21,7 @@ from .blocked_flushes import p99_ms
 ROUTE_ROUNDS, ROUTE_SECONDS = 15, 1
 PERIOD_SECONDS = 5
 FIRST_ADDRESS = IPv4Address("127.1.0.1")
+CONTENT_LENGTH = re.compile(rb"^content-length: (\d+)", re.IGNORECASE | re.MULTILINE)
 SIGNED_IN, THROTTLED = "signed in", "TooManyRequestsException"
 
 
@@ -57,21 +59,29 @@ class SignInFlood(Abuse):
         return self.statuses[THROTTLED] > 0
 
     async def client(self, _session, number):
-        headers = {
-            "Host": f"cognito-idp.{self.cluster.region}.localhost",
-            "Content-Type": "application/x-amz-json-1.1",
-            "X-Amz-Target": "AWSCognitoIdentityProviderService.InitiateAuth",
-        }
+        """Sends prepared bytes, because aiohttp would take more CPU time than the node needs to refuse them."""
         parameters = {"USERNAME": self.users[number], "PASSWORD": PASSWORD}
-        request = {"ClientId": self.pool.app.id, "AuthFlow": "USER_PASSWORD_AUTH", "AuthParameters": parameters}
-        connector = aiohttp.TCPConnector(local_addr=(str(FIRST_ADDRESS + number), 0))
-        async with aiohttp.ClientSession(connector=connector, headers=headers) as session:
+        sign_in = {"ClientId": self.pool.app.id, "AuthFlow": "USER_PASSWORD_AUTH", "AuthParameters": parameters}
+        body = json.dumps(sign_in)
+        head = [
+            "POST / HTTP/1.1",
+            f"Host: cognito-idp.{self.cluster.region}.localhost",
+            "Content-Type: application/x-amz-json-1.1",
+            "X-Amz-Target: AWSCognitoIdentityProviderService.InitiateAuth",
+            f"Content-Length: {len(body)}",
+        ]
+        request, server = "\r\n".join([*head, "", body]).encode(), urlsplit(f"//{self.cluster.nodes[0].web}")
+        source = (str(FIRST_ADDRESS + number), 0)
+        reader, writer = await asyncio.open_connection(server.hostname, server.port, local_addr=source)
+        with closing(writer):
             while True:
-                async with session.post(f"http://{self.cluster.nodes[0].web}", data=json.dumps(request)) as response:
-                    reply = await response.text()
-                if response.status != 200 and THROTTLED not in reply:
-                    raise BenchError(f"a sign-in failed with status {response.status}: {reply[:500]}")
-                self.statuses[SIGNED_IN if response.status == 200 else THROTTLED] += 1
+                writer.write(request)
+                reply = await reader.readuntil(b"\r\n\r\n")
+                reply += await reader.readexactly(int(CONTENT_LENGTH.search(reply)[1]))
+                is_signed_in = reply.startswith(b"HTTP/1.1 200")
+                if not is_signed_in and THROTTLED.encode() not in reply:
+                    raise BenchError(f"a sign-in failed: {reply[:800]}")
+                self.statuses[SIGNED_IN if is_signed_in else THROTTLED] += 1
                 await asyncio.sleep(self.PAUSE_SECONDS)
 
 

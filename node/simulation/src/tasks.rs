@@ -1,7 +1,7 @@
 //! Tasks of a simulated node. They are paused with the node's process and dropped when it ends.
 
 use parking_lot::Mutex;
-use stator_environment::{BoxFuture, Task, Tasks};
+use stator_environment::{BoxFuture, Share, Task, Tasks};
 use std::{
     collections::BTreeMap,
     panic::AssertUnwindSafe,
@@ -175,8 +175,12 @@ impl Tasks for NodeTasks {
     }
 
     /// Takes no simulated time. Otherwise a run would depend on the machine's cores, by which callers limit such work.
-    fn spawn_low_priority(&self, _name: &'static str, work: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
-        work();
+    fn spawn_low_priority(
+        &self,
+        _name: &'static str,
+        work: Box<dyn FnOnce() -> Option<Share> + Send>,
+    ) -> std::io::Result<()> {
+        drop(work());
         Ok(())
     }
 }

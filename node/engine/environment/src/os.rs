@@ -29,6 +29,11 @@ pub fn cpu_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
+/// Returns the user and system CPU time of the calling thread.
+pub(crate) fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
 /// Returns the machine's memory, regardless of a container's limit, or 4 GiB if it cannot be determined.
 pub fn machine_memory_bytes() -> u64 {
     // SAFETY: `sysconf` takes no pointers, and returns -1 for a name that it does not know.

@@ -14,6 +14,8 @@ use tokio::sync::oneshot;
 
 /// The most jobs that wait or run. One user pool gets at most half.
 const JOBS_MAX: usize = 512;
+/// With this many waiting jobs, the threads pause between jobs while the cores are busy. Single sign-ins never do.
+const FLOOD_JOBS_MIN: usize = 16;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Threads {
@@ -41,10 +43,12 @@ impl Threads {
         };
         let admitted = self.admitted.try_take(holder, 1).ok_or_else(throttled)?;
         let running = self.environment.timeout(WAIT_MAX, self.running.take(holder, 1)).await.ok_or_else(throttled)?;
+        let is_flood = self.admitted.used().saturating_sub(self.running.used()) >= FLOOD_JOBS_MIN;
         let (sender, result) = oneshot::channel();
         let work = move || {
-            let _shares = (admitted, running);
+            let _admitted = admitted;
             drop(sender.send(job()));
+            is_flood.then_some(running)
         };
         self.environment.tasks.spawn_low_priority("user-pools", Box::new(work)).map_err(unavailable)?;
         result.await.map_err(unavailable)
