@@ -131,6 +131,9 @@ def test_user_is_created_with_a_temporary_password_gets_a_permanent_one_and_is_d
     dialog.get_by_label("Temporary password").fill(PASSWORD)
     console.click("Create user")
     expect(page.get_by_role("heading", level=1)).to_have_text("ada@example.com")
+    page.get_by_role("navigation", name="Breadcrumbs").get_by_role("link", name="customers").click()
+    expect(names(page)).to_have_text(["ada@example.com"])
+    console.click("ada@example.com")
     expect(value(page, "email_verified")).to_have_text("true")
     assert pool.sign_in("ada@example.com", PASSWORD)["ChallengeName"] == "NEW_PASSWORD_REQUIRED"
 

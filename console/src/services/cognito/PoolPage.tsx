@@ -22,7 +22,7 @@ import {
   userLister,
   userPath,
 } from "./api.ts";
-import { GroupList, UserStatus } from "./common.tsx";
+import { displayName, GroupList, UserStatus } from "./common.tsx";
 import { CreateUserDialog } from "./dialogs.tsx";
 
 const TABS = [
@@ -90,7 +90,7 @@ function UserList({ poolId }: { poolId: string }) {
     keyOf: ({ Username }) => Username,
   };
   const columns: Column<Row<User, boolean>>[] = [
-    { title: "User name", cell: ({ item }) => <Link href={userPath(poolId, item.Username)}>{item.Username}</Link> },
+    { title: "User", cell: ({ item }) => <Link href={userPath(poolId, item.Username)}>{displayName(item)}</Link> },
     { title: "Email", cell: ({ item }) => attributeOf(item, "email") ?? "–" },
     { title: "Status", cell: ({ item }) => <UserStatus user={item} /> },
     { title: "Created", cell: ({ item }) => dateTime(item.UserCreateDate * 1_000) },

@@ -7,8 +7,8 @@ import { dateTime } from "../../ui/format.ts";
 import { useQueryParameter, useResource } from "../../ui/hooks.ts";
 import { Card, Page, Properties } from "../../ui/layout.tsx";
 import { Empty, Loaded } from "../../ui/states.tsx";
-import { attributeOf, getUser, poolPath, type User } from "./api.ts";
-import { GroupList, UserStatus } from "./common.tsx";
+import { getPool, getUser, poolPath } from "./api.ts";
+import { displayName, GroupList, UserStatus } from "./common.tsx";
 import {
   ConfirmDialog,
   DeleteUserDialog,
@@ -19,18 +19,14 @@ import {
   type UserDialogProps,
 } from "./dialogs.tsx";
 
-/** Returns the user's address if the pool has generated the name, which is then the same as `sub`. */
-function displayName(user: User): string {
-  return (user.Username === attributeOf(user, "sub") && attributeOf(user, "email")) || user.Username;
-}
-
 export function UserPage({ poolId }: { poolId: string }) {
   const [name] = useQueryParameter("name");
   const resource = useResource(name, (signal) => getUser({ UserPoolId: poolId, Username: name }, signal));
+  const pool = useResource(poolId, (signal) => getPool(poolId, signal)).data;
   const [[dialog, open], { data: user, reload }] = [useDialog(), resource];
   const parents: [string, string][] = [
     ["/user-pools", "User pools"],
-    [poolPath(poolId), poolId],
+    [poolPath(poolId), pool?.Name ?? poolId],
   ];
   const title = user ? displayName(user) : name || "User";
   if (hasCode(resource.error, "UserNotFoundException")) {

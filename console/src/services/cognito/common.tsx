@@ -3,13 +3,18 @@
 import { words } from "../../ui/format.ts";
 import { Badge, type Column } from "../../ui/layout.tsx";
 import { type ListSource, PagedList, type Row, WITHOUT_DETAILS } from "../events/PagedList.tsx";
-import { type Group, groupLister, type User } from "./api.ts";
+import { attributeOf, type Group, groupLister, type User } from "./api.ts";
 
 const GROUP_COLUMNS: Column<Row<Group, boolean>>[] = [
   { title: "Name", cell: ({ item }) => item.GroupName },
   { title: "Description", cell: ({ item }) => <span class="events-excerpt">{item.Description || "–"}</span> },
   { title: "Precedence", kind: "number", cell: ({ item }) => item.Precedence ?? "–" },
 ];
+
+/** Returns the user's address if the pool has generated the name, which is then the same as `sub`. */
+export function displayName(user: User): string {
+  return (user.Username === attributeOf(user, "sub") && attributeOf(user, "email")) || user.Username;
+}
 
 export function UserStatus({ user }: { user: User }) {
   return (
