@@ -71,6 +71,8 @@ pub enum Fault {
     #[default]
     None,
     Refuse(Refusal),
+    /// Writes take effect, and then fail as unavailable.
+    LoseWriteReplies,
     Panic,
     /// Commands block until the test changes the injected fault.
     Wait,
@@ -178,7 +180,11 @@ impl<P: Partitions> FakeCluster<P> {
         match fault.expect("the fault channel should stay open") {
             Fault::Refuse(refusal) => return Err(refusal),
             Fault::Panic => panic!("panic injected by the test"),
-            Fault::None | Fault::Wait => {}
+            Fault::LoseWriteReplies if request.command.is_write() => {
+                self.partitions.answer(request).await?;
+                return Err(Refusal::Unavailable("the test has dropped the reply".to_owned()));
+            }
+            Fault::None | Fault::Wait | Fault::LoseWriteReplies => {}
         }
         if self.unavailable.lock().contains(&request.position) {
             return Err(Refusal::Unavailable("the test has made this position unavailable".to_owned()));

@@ -53,3 +53,22 @@ impl PoolResources {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stator_catalog::testing;
+
+    #[test]
+    fn pool_is_not_restored_again_until_its_deletion_has_finished() {
+        let pool = Arc::new(UserPool { id: "r_1".to_owned(), ..UserPool::default() });
+        let (backup, id) = (PoolResources { pools: vec![pool.clone()], omitted: Vec::new() }, pool.id.clone());
+        let mut catalog = testing::cluster(1);
+        let changes = [PoolChange::Create(pool), PoolChange::Delete(id.clone()), PoolChange::FinishDeletion(id)];
+        let missing = changes.map(|change| {
+            testing::step_at(&mut catalog, change, 1_000).expect("the change is accepted");
+            backup.missing(&catalog).len()
+        });
+        assert_eq!(missing, [0, 0, 1]);
+    }
+}

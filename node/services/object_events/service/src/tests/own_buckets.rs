@@ -1,12 +1,12 @@
-//! The events of the cluster's own buckets while their backlogs are full.
+//! The events of the cluster's own buckets while their backlogs are full, or a row is unreadable.
 
 use super::*;
 use crate::entity::SETTINGS;
 use stator_cluster::system_tables::SystemItems;
-use stator_item::Lineage;
+use stator_item::{Item, Lineage};
 use stator_messaging::Messages;
 use stator_objects::MemoryObjects;
-use stator_s3_store::{ObjectStore, Precondition, StoreError};
+use stator_s3_store::{OBJECTS, ObjectStore, Precondition, StoreError};
 use tokio::time::sleep;
 
 /// Long enough for the remaining deliveries.
@@ -108,5 +108,22 @@ fn write_is_refused_at_half_of_the_buckets_limit_and_no_acknowledged_write_loses
         let entity = messages.tables.catalog().section::<NotifyingBuckets>().0["1"].entity;
         messages.configure(entity, settings, messages.deadline(TIMEOUT)).await.unwrap();
         own.check_full_backlog().await;
+    });
+}
+
+#[test]
+fn write_of_a_row_that_cannot_be_decoded_causes_no_deletion_event() {
+    simulate(14, async {
+        let own = OwnBuckets::start(Settings::default().quota_bytes).await;
+        own.put(1, "in/a").await.unwrap();
+        let node = own.nodes.node(1);
+        let items = SystemItems { partition_client: node.partition_client(), tables: node.clone() };
+        let table = items.table(OBJECTS, node.deadline(TIMEOUT)).await.unwrap();
+        let key = (&*format!("{:032x}", 1), "in/a");
+        assert!(items.get(table, key, node.deadline(TIMEOUT)).await.unwrap().is_some());
+        items.put_if(table, key, Item::new(), None, node.deadline(TIMEOUT)).await.unwrap();
+        own.put(1, "in/b").await.unwrap();
+        wait_until("the last event", async || own.external.0.lock().events.iter().any(|it| it == "Put in/b")).await;
+        assert_eq!(own.external.0.lock().events, ["Put in/a", "Put in/b"]);
     });
 }
