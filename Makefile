@@ -28,7 +28,7 @@ BASE_RUSTFLAGS := --cfg tokio_unstable $(if $(filter x86_64,$(shell uname -m)),$
 .PHONY: generate test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
 .PHONY: bench console check-console test-console test-console-full screenshots test-serial
 .PHONY: test-clients-full test-counts record-counts test-rocksdb-source build-tools test-tools full-test-tools
-.PHONY: test-rust-slow estimate package-tools image-tools package-test-tools
+.PHONY: check-quick test-rust-slow estimate package-tools image-tools package-test-tools
 .PHONY: experiment record-experiments
 .PHONY: endurance test-terraform install fix fuzz release package image test-packages help
 
@@ -108,10 +108,12 @@ test: test-tools ## Run the tests, and print the duration of each step.
 test-full: full-test-tools ## Run `make test`, then the slow checks that tests/run lists.
 	@tests/run --full
 
-check: build-tools ## Check formatting, lints, licences and known vulnerabilities.
+check: check-quick ## Check formatting, licences, known vulnerabilities and Clippy's lints.
+	cargo clippy --workspace --all-targets --quiet -- -D warnings
+
+check-quick: build-tools ## The same without Clippy, which compiles everything once more.
 	cargo fmt --all --check
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml --check
-	cargo clippy --workspace --all-targets --quiet -- -D warnings
 	@if ! command -v cargo-deny >/dev/null; then echo "skipped: cargo deny (not installed)"; else \
 		cargo deny --log-level error check licenses bans sources || exit 1; \
 		if cargo deny --log-level error fetch db; then cargo deny --offline --log-level error check advisories; \
