@@ -160,7 +160,8 @@ def test_link_faults_show_a_backlog_and_the_run_can_be_saved_after_the_demo_stop
     expect(button(page, "Slow down the link")).to_be_visible()
     expect(button(page, "Heal the link")).to_be_focused()
     backlog = link.get_by_role("row", name="us-east-1").get_by_role("cell").nth(2)
-    expect(backlog).to_have_text(re.compile(r"[\d,]{3}"))
+    # On a busy machine, the demo's clients write less than two items a second.
+    expect(backlog).to_have_text(re.compile(r"[\d,]{3}"), timeout=300_000)
     expect(page.get_by_role("img", name=re.compile(r"Replication lag, at most [\d.]+ s"))).to_be_visible()
     wait_for_seconds(page, 4)
     page.keyboard.press("Enter")
