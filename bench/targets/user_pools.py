@@ -59,7 +59,7 @@ class SignInFlood(Abuse):
         return self.statuses[THROTTLED] > 0
 
     async def client(self, _session, number):
-        """Sends prepared bytes, because aiohttp would take more CPU time than the node needs to refuse them."""
+        """Sends prepared bytes, so that the clients take little CPU time from the node."""
         parameters = {"USERNAME": self.users[number], "PASSWORD": PASSWORD}
         sign_in = {"ClientId": self.pool.app.id, "AuthFlow": "USER_PASSWORD_AUTH", "AuthParameters": parameters}
         body = json.dumps(sign_in)
